@@ -27,6 +27,10 @@ mod decoder;
 mod turns;
 use turns::{Alternative, MESSAGES, Message, baseline, compare, median, messages, values};
 
+/// weir's own.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// How many times as many messages two workers judge as one does, at least.
 const WORKERS_BAR: f64 = 1.9;
 

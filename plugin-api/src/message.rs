@@ -46,7 +46,13 @@ impl<'a> Message<'a> {
     #[inline(always)]
     pub fn property_as<T: FromStr>(&self, name: &str) -> Option<T> {
         // Text that does not parse is the producer's doing: no value, rather than an error.
-        self.property(name)?.parse().ok()
+        let text = self.property(name)?;
+        // Most numbers that one filters by are short, and of a known length they are read without a loop.
+        match text.as_bytes() {
+            [b'0'..=b'9'] => text[..1].parse().ok(),
+            [b'0'..=b'9', b'0'..=b'9'] => text[..2].parse().ok(),
+            _ => parsed(text),
+        }
     }
 
     /// A property that is read as a number; `None` if it is missing or is none: digits, with a sign if need be,
@@ -212,6 +218,12 @@ impl<'a> Message<'a> {
         let slot = self.reads.slot_of(field);
         Place::Added(slot.unwrap_or_else(|| undeclared(&format!("Field::{field:?}"))))
     }
+}
+
+/// Apart, so that the loop over messages stays small.
+#[inline(never)]
+fn parsed<T: FromStr>(text: &str) -> Option<T> {
+    text.parse().ok()
 }
 
 #[cold]

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::http;
 use weir_tests::load::{self, Ends, Entries, median, percentile};
-use weir_tests::pulsar::{Connection, Fields, batch_entry, entry, kind};
+use weir_tests::pulsar::{Connection, Fields, batch_entry_with, entry, kind};
 use weir_tests::standalone::Standalone;
 use weir_tests::weir::{Home, Weir};
 
@@ -112,83 +112,61 @@ struct Load {
     filtered: bool,
     /// weir's rate over Pulsar's, at least.
     publish: Option<f64>,
-    consume: f64,
+    consume: Option<f64>,
     /// Pulsar's processor time for a million consumed over weir's, at least.
     cpu: Option<f64>,
 }
 
-const LOADS: [Load; 6] = [
-    Load {
-        name: "100 B",
-        size: 100,
-        messages: 1,
-        count: 60_000,
-        filtered: false,
-        publish: Some(3.0),
-        consume: 10.0,
-        cpu: None,
-    },
-    Load {
-        name: "1 KiB",
-        size: 1024,
-        messages: 1,
-        count: 60_000,
-        filtered: false,
-        publish: Some(3.0),
-        consume: 10.0,
-        cpu: None,
-    },
-    Load {
-        name: "100 B, in batches",
-        size: 100,
-        messages: 1000,
-        count: 1000,
-        filtered: false,
-        publish: Some(1.5),
-        consume: 1.0,
-        cpu: Some(2.0),
-    },
-    Load {
-        name: "1 KiB, in batches",
-        size: 1024,
-        messages: 100,
-        count: 2000,
-        filtered: false,
-        publish: Some(1.5),
-        consume: 1.0,
-        cpu: Some(2.0),
-    },
-    Load {
-        name: "100 B, a tenth passes",
-        size: 100,
-        messages: 1,
-        count: 60_000,
-        filtered: true,
-        publish: None,
-        consume: 30.0,
-        cpu: Some(30.0),
-    },
-    Load {
-        name: "1 KiB, a tenth passes",
-        size: 1024,
-        messages: 1,
-        count: 60_000,
-        filtered: true,
-        publish: None,
-        consume: 30.0,
-        cpu: Some(30.0),
-    },
+const SINGLY: Load = Load {
+    name: "100 B",
+    size: 100,
+    messages: 1,
+    count: 60_000,
+    filtered: false,
+    publish: Some(3.0),
+    consume: Some(10.0),
+    cpu: None,
+};
+const BATCHES: Load = Load {
+    name: "100 B, in batches",
+    messages: 1000,
+    count: 1000,
+    publish: Some(1.5),
+    consume: Some(1.0),
+    cpu: Some(2.0),
+    ..SINGLY
+};
+const LARGE_BATCHES: Load =
+    Load { name: "1 KiB, in batches", size: 1024, messages: 100, count: 2000, ..BATCHES };
+const FILTERED: Load =
+    Load { name: "100 B, a tenth passes", filtered: true, consume: Some(30.0), cpu: Some(30.0), ..SINGLY };
+
+/// Of batches a tenth passes as a whole: Pulsar asks its filter once for each, weir for each message.
+const LOADS: [Load; 8] = [
+    SINGLY,
+    Load { name: "1 KiB", size: 1024, ..SINGLY },
+    BATCHES,
+    LARGE_BATCHES,
+    FILTERED,
+    Load { name: "1 KiB, a tenth passes", size: 1024, ..FILTERED },
+    Load { name: "100 B, a tenth of batches", filtered: true, consume: None, cpu: None, ..BATCHES },
+    Load { name: "1 KiB, a tenth of batches", filtered: true, consume: None, cpu: None, ..LARGE_BATCHES },
 ];
 
 impl Load {
     fn entries(&self) -> Vec<Vec<u8>> {
         let payload = vec![b'x'; self.size];
-        if self.messages > 1 {
-            let messages = vec![(&[][..], payload.as_slice()); usize::try_from(self.messages).expect("few")];
-            return vec![batch_entry("p", 0, &messages)];
-        }
+        let batch = |properties| {
+            let messages =
+                vec![(properties, payload.as_slice()); usize::try_from(self.messages).expect("few")];
+            batch_entry_with("p", 0, properties, &messages)
+        };
         let properties = (0..10).map(|n| if n == 9 { PASSING } else { OTHERS });
-        properties.map(|properties| entry("p", 0, properties, &payload)).collect()
+        match self.messages {
+            1 => properties.map(|properties| entry("p", 0, properties, &payload)).collect(),
+            _ if self.filtered => properties.map(batch).collect(),
+            _ => vec![batch(&[])],
+        }
     }
 
     /// Publishes a topic and consumes it: messages a second both ways, and the processor time that each took.
@@ -223,11 +201,20 @@ struct Line {
     held: bool,
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
 fn line(what: &str, weir: f64, pulsar: f64, ratio: f64, bar: Option<f64>) -> Line {
-    let held = bar.is_none_or(|bar| ratio >= bar);
-    let said = bar.map(|bar| format!("bar {bar}x {}", if held { "held" } else { "NOT HELD" }));
-    println!("{what:<52}{weir:>12.2}{pulsar:>12.2}{ratio:>9.1}x  {}", said.unwrap_or_default());
+    print(what, [weir, pulsar, ratio], bar.map(|bar| (format!("{bar}x"), ratio >= bar)))
+}
+
+/// A time of both, and the most that weir's may be.
+fn at_most(what: &str, weir: f64, pulsar: f64, most: f64) -> Line {
+    print(what, [weir, pulsar, pulsar / weir], Some((most.to_string(), weir <= most)))
+}
+
+#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+fn print(what: &str, [weir, pulsar, ratio]: [f64; 3], bar: Option<(String, bool)>) -> Line {
+    let held = bar.as_ref().is_none_or(|(_, held)| *held);
+    let said = bar.map(|(bar, _)| format!("bar {bar} {}", if held { "held" } else { "NOT HELD" }));
+    println!("{what:<56}{weir:>12.2}{pulsar:>12.2}{ratio:>9.1}x  {}", said.unwrap_or_default());
     Line { held }
 }
 
@@ -249,7 +236,7 @@ fn loads(servers: &[Server; 2]) -> Vec<Line> {
         let cpu =
             |of: usize, at: usize| turns[of].iter().map(|turn| turn[at]).sum::<f64>().max(0.01) / millions;
         for (what, at, rate_bar, cpu_bar) in
-            [("publish", 0, load.publish, None), ("consume", 1, Some(load.consume), load.cpu)]
+            [("publish", 0, load.publish, None), ("consume", 1, load.consume, load.cpu)]
         {
             if load.filtered && at == 0 {
                 continue;
@@ -276,15 +263,12 @@ fn delivery(servers: &[Server; 2]) -> Vec<Line> {
             }
         }
     }
-    let [(_, ours), (_, theirs)] = &mut all;
-    let lines = [("p50", 0.5, None), ("p99", 0.99, Some(5.0))].map(|(name, share, bar)| {
-        let [ours, theirs] = [&mut *ours, &mut *theirs].map(|times| percentile(times, share) / 1000.0);
-        let mut line =
-            line(&format!("delivery at 1000 a second, {name}: ms"), ours, theirs, theirs / ours, bar);
-        line.held &= name != "p50" || ours <= 1.0;
-        line
-    });
-    lines.into()
+    let mut both = |share| all.each_mut().map(|(_, times)| percentile(times, share) / 1000.0);
+    let (middle, tail) = (both(0.5), both(0.99));
+    vec![
+        at_most("delivery at 1000 a second, p50: ms", middle[0], middle[1], 1.0),
+        line("delivery at 1000 a second, p99: ms", tail[0], tail[1], tail[1] / tail[0], Some(5.0)),
+    ]
 }
 
 /// Patterns that each find a hundred of a hundred thousand topics: answers a second to fifty who ask at once.
@@ -330,8 +314,7 @@ fn ask(address: SocketAddr, asker: usize, times: usize) {
 fn measure() -> Option<bool> {
     let weir = weir()?;
     let pulsar = pulsar()?;
-    let started = line("start: s", weir.ready, pulsar.ready, pulsar.ready / weir.ready, None);
-    let in_time = Line { held: started.held && weir.ready <= 0.5 };
+    let in_time = at_most("start: s", weir.ready, pulsar.ready, 0.5);
     let servers = [weir, pulsar];
     let mut lines = loads(&servers);
     lines.extend(delivery(&servers));
@@ -344,7 +327,7 @@ fn measure() -> Option<bool> {
 
 #[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
 fn main() -> ExitCode {
-    println!("{:<52}{:>12}{:>12}{:>10}", "", "weir", "Pulsar", "ratio");
+    println!("{:<56}{:>12}{:>12}{:>10}", "", "weir", "Pulsar", "ratio");
     // Without guests, `is_there` has said so.
     if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -2,7 +2,10 @@
 //! take, and how long a message of a quiet topic is under way among them: alone, beside a neighbour whose filter rejects
 //! all of a steady flood, and beside one whose filter goes through a backlog as fast as it can.
 //!
-//! Rounds of the three follow each other, so that a machine that changes its speed changes it for all; ratios are
+//! A flood is stored, too, and whoever publishes beside it waits for the same disk: rounds beside the same flood with nobody
+//! to filter for tell how much is not the filter's.
+//!
+//! Rounds of all follow each other, so that a machine that changes its speed changes it for all; ratios are
 //! medians of the ratios of neighbouring rounds. All clients and weir share the machine, and its disk: `TMPDIR=/dev/shm`
 //! leaves out what fsyncs take.
 //!
@@ -29,6 +32,8 @@ use crowd::{Crowd, LATE, NUMBERS};
 const QUIET: &str = "persistent://public/default/quiet";
 const BUSY: &str = "persistent://public/default/busy";
 
+const UNFILTERED: &str = "persistent://public/default/unfiltered";
+
 const ROUNDS: usize = 9;
 const ROUND: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(1);
@@ -43,10 +48,10 @@ const BAR: f64 = 1.5;
 /// What weir may hold, in MiB.
 const MEMORY: u64 = 4096;
 
-/// Publishes to the neighbour at its steady pace until `stop`; how many messages.
-fn publish(weir: &Weir, stop: &AtomicBool) -> u64 {
-    let mut producer = load::open(weir.pulsar, BUSY);
-    assert_eq!(producer.producer(BUSY, 1, 2).kind, kind::PRODUCER_SUCCESS);
+/// Publishes to a neighbour at a steady pace until `stop`; how many messages.
+fn publish(weir: &Weir, topic: &str, stop: &AtomicBool) -> u64 {
+    let mut producer = load::open(weir.pulsar, topic);
+    assert_eq!(producer.producer(topic, 1, 2).kind, kind::PRODUCER_SUCCESS);
     let early: (Properties<'_>, &[u8]) = (&[("delay", "5")], &[b'x'; 100]);
     let batch = batch_entry("p", 0, &[early; BATCH]);
     let begun = Instant::now();
@@ -116,16 +121,21 @@ fn measure() -> Option<bool> {
     };
     // The first round meets cold caches.
     round();
-    let (mut alone, mut flood, mut backlog, mut flooded) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    let [mut alone, mut stored, mut flood, mut backlog] = [const { Vec::new() }; 4];
+    let mut flooded = 0;
     for n in 0..ROUNDS {
         alone.push(round());
-        let stop = AtomicBool::new(false);
-        thread::scope(|scope| {
-            let flooding = scope.spawn(|| publish(&weir, &stop));
-            flood.push(round());
-            stop.store(true, Ordering::Relaxed);
-            flooded += flooding.join().expect("the neighbour is served");
-        });
+        let mut beside = |topic, rounds: &mut Vec<Round>| {
+            let stop = AtomicBool::new(false);
+            thread::scope(|scope| {
+                let flooding = scope.spawn(|| publish(&weir, topic, &stop));
+                rounds.push(round());
+                stop.store(true, Ordering::Relaxed);
+                flooding.join().expect("the neighbour is served")
+            })
+        };
+        beside(UNFILTERED, &mut stored);
+        flooded += beside(BUSY, &mut flood);
         // They go on where they are as long as their connection is there.
         let again = subscribe(&weir, &[1, 2, 3, 4].map(|k| format!("again-{n}-{k}")));
         backlog.push(round());
@@ -138,15 +148,20 @@ fn measure() -> Option<bool> {
     println!("from publishing to delivery on a quiet topic, microseconds at 1000 messages a second, while a");
     println!("neighbour's filter rejects all of a flood ({flooded} messages, {left} left), or of a backlog");
     println!("{ROUNDS} rounds of each, medians; ratios to the round alone before\n");
-    println!("{:<10}{:>10}{:>10}", "", "p50", "p99");
+    println!("{:<20}{:>10}{:>10}", "", "p50", "p99");
     let mut is_held = held <= MEMORY;
-    for (name, rounds) in [("alone", &alone), ("flood", &flood), ("backlog", &backlog)] {
+    for (name, rounds, has_bar) in [
+        ("alone", &alone, false),
+        ("flood, only stored", &stored, false),
+        ("flood", &flood, true),
+        ("backlog", &backlog, true),
+    ] {
         let (middle, tail) = (median_of(rounds, |round| round.middle), median_of(rounds, |round| round.tail));
-        print!("{name:<10}{middle:>10.0}{tail:>10.0}");
-        if name != "alone" {
-            let tail = ratio(rounds, &alone, |round| round.tail);
-            let said = if tail <= BAR { "held" } else { "NOT HELD" };
-            print!("{:>9.2}x{tail:>9.2}x  bar {BAR}x {said}", ratio(rounds, &alone, |round| round.middle));
+        print!("{name:<20}{middle:>10.0}{tail:>10.0}");
+        let tail = ratio(rounds, &alone, |round| round.tail);
+        print!("{:>9.2}x{tail:>9.2}x", ratio(rounds, &alone, |round| round.middle));
+        if has_bar {
+            print!("  bar {BAR}x {}", if tail <= BAR { "held" } else { "NOT HELD" });
             is_held &= tail <= BAR;
         }
         println!();

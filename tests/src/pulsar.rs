@@ -272,6 +272,20 @@ pub type Properties<'a> = &'a [(&'a str, &'a str)];
 /// When it is larger than the protocol can say.
 #[must_use]
 pub fn batch_entry(producer: &str, sequence: u64, messages: &[(Properties<'_>, &[u8])]) -> Vec<u8> {
+    batch_entry_with(producer, sequence, &[], messages)
+}
+
+/// The same with properties of the batch as a whole, which are all that Pulsar's own filters see of it.
+///
+/// # Panics
+/// When it is larger than the protocol can say.
+#[must_use]
+pub fn batch_entry_with(
+    producer: &str,
+    sequence: u64,
+    own: Properties<'_>,
+    messages: &[(Properties<'_>, &[u8])],
+) -> Vec<u8> {
     let size = |n: usize| u32::try_from(n).expect("a test's messages are small");
     let mut all = Vec::new();
     for (properties, payload) in messages {
@@ -284,7 +298,7 @@ pub fn batch_entry(producer: &str, sequence: u64, messages: &[(Properties<'_>, &
         all.extend_from_slice(&metadata);
         all.extend_from_slice(payload);
     }
-    entry_of(properties_of(producer, sequence, &[]).int(11, size(messages.len()).into()), &all)
+    entry_of(properties_of(producer, sequence, own).int(11, size(messages.len()).into()), &all)
 }
 
 /// An entry of one message that its producer has encrypted, as far as anybody without the key can see.

@@ -80,7 +80,7 @@ pub struct Sequence {
 }
 
 /// An entry whose messages can be seen one by one.
-pub trait OpenedEntry: Send {
+pub trait OpenedEntry: Send + Sync {
     /// How many messages it holds; at least 1.
     fn len(&self) -> usize;
 

@@ -10,6 +10,7 @@
 pub mod broker;
 mod budget;
 mod catalogue;
+mod courtesy;
 pub mod decisions;
 pub mod decoder;
 pub mod entry_filters;
@@ -18,6 +19,7 @@ mod figures;
 pub mod inspection;
 pub mod internal;
 pub mod offload;
+mod opened;
 mod pace;
 mod passing;
 pub mod policies;

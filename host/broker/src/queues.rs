@@ -155,7 +155,8 @@ impl Queues {
                 records.delete(ENDED, &name)?;
             }
         }
-        let offsets = Offsets::open(records.clone(), topics.by_queue.keys().copied())?;
+        let all = topics.by_name.values().flat_map(|topic| &topic.queues);
+        let offsets = Offsets::open(records.clone(), all.map(|queue| (queue.id(), queue.end())))?;
         let queues = Arc::new(Self {
             records,
             log,

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use weir_store::{CursorState, MessagePlace, Position, StoredEntry, row_key_bytes};
+use weir_store::{CursorState, MessagePlace, Position, Search, StoredEntry, row_key_bytes};
 
 pub use self::analysis::BacklogAnalysis;
 pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
@@ -34,6 +34,7 @@ use self::cursor::Written;
 pub(crate) use self::cursor::{before, next};
 pub(crate) use self::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 pub(crate) use self::joining::{Rest, Rests, look_for_rest};
+pub(crate) use self::judging::kept;
 pub(crate) use self::judging::{For, judge};
 pub(crate) use self::properties::{
     Properties, forget as forget_properties, read as read_properties, write as write_properties,
@@ -51,6 +52,7 @@ use self::window::{Began, Limits, SentBefore, Window};
 pub(crate) use self::window::{Indexes, Offered, Task};
 pub use self::window::{KeyHash, KeyRanges};
 use crate::budget::Share;
+use crate::courtesy::Courtesy;
 use crate::decisions::{Book, Page};
 use crate::error::BrokerError;
 use crate::figures::SubscriptionFigures;
@@ -476,10 +478,16 @@ impl Subscription {
 
     /// Entries from a position on, wherever the topic has them: [lent](EntryLog::lend). Blocks on the disk.
     fn read(&self, from: Position, entries: usize, bytes: usize) -> Result<Vec<StoredEntry>, BrokerError> {
-        match self.inbox() {
-            Some(inbox) => Ok(inbox.read(from, entries, bytes)),
-            None => Ok(self.topic.log.lend(self.topic.id, from, entries, bytes)?),
+        if let Some(inbox) = self.inbox() {
+            return Ok(inbox.read(from, entries, bytes));
         }
+        let courtesy = Courtesy::default();
+        let all = |entry: &[u8]| {
+            courtesy.did(entry.len());
+            true
+        };
+        let search = Search { max_entries: entries, max_bytes: bytes, wanted: &all, ..Search::default() };
+        Ok(self.topic.log.search(self.topic.id, from, search)?.entries)
     }
 
     /// What waits here at this moment.

@@ -22,5 +22,6 @@ mod several;
 mod shares;
 mod sharing;
 mod surface;
+mod swapping;
 mod unloading;
 mod why;

@@ -22,6 +22,7 @@ pub(crate) use self::engine::{Core, End, Engine};
 use crate::catalogue::check_properties_of;
 use crate::error::BrokerError;
 use crate::figures::{Figures, Filtered};
+use crate::opened::Sharers;
 use crate::passing::Passing;
 use crate::stats::{TopicStats, average_size};
 use crate::subscription::{MAX_CLIENT_NAME_BYTES, SeekTo, Subscription, read_properties};
@@ -89,6 +90,7 @@ impl Topic {
             passing,
             last: watch::Sender::new(last),
             end: watch::Sender::new(End::Open),
+            sharers: Sharers::default(),
             sequences: Sequences::default(),
             entries_in: AtomicU64::new(0),
             messages_in: AtomicU64::new(0),

@@ -18,6 +18,10 @@ use weir_extension::{CHILD, Field, FilterAndFields, Messages, Verdict, child_mai
 mod turns;
 use turns::{Alternative, Message, baseline, compare, messages, values};
 
+/// weir's own.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// What a native library may cost, with the view built and with one that is there, in direct calls.
 const NATIVE_BAR: f64 = 1.35;
 const NATIVE_SHARED_BAR: f64 = 0.7;

@@ -1,6 +1,6 @@
 //! How long it takes from bytes that arrive to the first verdict: compiled anew, and found compiled.
 //!
-//! A component of about 100 KiB and one of about 1.4 MB, which common crates make (regex, serde_json, toml). Anew
+//! A component of about 100 KiB and one of 2 MB, which common crates make (regex, serde_json, toml, url). Anew
 //! is what somebody waits for who has just built it: reading is done, everything else is in it, the writing
 //! to disk too. Also shown is when Cranelift's code was in force, for which nobody waits.
 //!
@@ -12,6 +12,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weir_extension::{CHILD, ClassName, Extensions, Kind, Limits, Messages, Options, Source, child_main};
+
+/// weir's own.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Component, class, and the bars in milliseconds: anew and found compiled.
 const COMPONENTS: [(&str, &str, f64, f64); 2] =

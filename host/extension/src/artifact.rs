@@ -373,3 +373,18 @@ pub fn opened(path: &Path, config: &str, folder: &Path) -> Result<FilterAndField
     let filter = loaded.filter(config, &fields).map_err(|broke| broke.to_string())?;
     Ok((filter, fields))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_gets_at_most_half_a_second_more_than_one_message() {
+        for (of_one, n, of_call) in
+            [(50, 1, 50), (50, 10, 500), (50, 12, 550), (50, usize::MAX, 550), (10_000, 2, 10_500)]
+        {
+            let limits = Limits { deadline: Duration::from_millis(of_one), ..Limits::default() };
+            assert_eq!(limits.deadline_of(n), Duration::from_millis(of_call), "{n} of {of_one} ms");
+        }
+    }
+}

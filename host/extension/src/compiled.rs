@@ -257,10 +257,10 @@ fn load(engine: &Engine, code: &Checked<'_>) -> wasmtime::Result<Component> {
 }
 
 /// What an engine's code is kept under: changes with its version and settings, and with the processor's
-/// features.
+/// features, and with the form of its file.
 fn key_of(engine: &Engine) -> String {
     let mut hasher = DefaultHasher::new();
-    engine.precompile_compatibility_hash().hash(&mut hasher);
+    (frame::MAGIC, engine.precompile_compatibility_hash()).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 

@@ -102,7 +102,9 @@ impl Runtime {
             .concurrency_support(false)
             .epoch_interruption(true)
             // A backtrace names functions of the guest, and stripped guests have none.
-            .wasm_backtrace_max_frames(None);
+            .wasm_backtrace_max_frames(None)
+            // Only backtraces would read it, and it is a fifth of what is compiled.
+            .generate_address_map(false);
         Engine::new(&config)
     }
 

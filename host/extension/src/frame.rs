@@ -1,16 +1,17 @@
 //! Bytes that are to arrive whole, or not at all: what children answer, and compiled code in files.
 //!
-//! A frame is [`MAGIC`], the content's length as u64, the SHA-256 of label and content, the content. So
+//! A frame is [`MAGIC`], the content's length as u64, the XXH3-128 of label and content, the content. So
 //! neither a line printed by a library nor a torn file is taken for content, nor what was meant for
-//! another place: the label is not in the frame, whoever reads it knows it.
+//! another place: the label is not in the frame, whoever reads it knows it. That is against accidents: who may write
+//! a frame could compute any digest, and is kept out by the owner and mode of its folder.
 
-use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// What a frame begins with.
-const MAGIC: &[u8; 12] = b"weir-frame1\n";
+pub(crate) const MAGIC: &[u8; 12] = b"weir-frame2\n";
 
 /// What a frame has before its content.
-pub(crate) const HEADER: usize = MAGIC.len() + 8 + 32;
+pub(crate) const HEADER: usize = MAGIC.len() + 8 + 16;
 
 /// The header of a frame.
 pub(crate) fn header(label: &str, content: &[u8]) -> Vec<u8> {
@@ -41,9 +42,8 @@ fn behind_magic<'a>(label: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
     (digest(label, content)[..] == header[8..]).then_some(content)
 }
 
-fn digest(label: &str, content: &[u8]) -> [u8; 32] {
-    // The label ends with what no label holds.
-    Sha256::new().chain_update(label).chain_update([0]).chain_update(content).finalize().into()
+fn digest(label: &str, content: &[u8]) -> [u8; 16] {
+    xxh3_128_with_seed(content, xxh3_64(label.as_bytes())).to_le_bytes()
 }
 
 #[cfg(test)]

@@ -268,8 +268,8 @@ impl<'a> Messages<'a> {
         let first = self.rows;
         self.rows += n;
         // Cells of properties come when they are offered.
-        for column in self.wanted.whole() {
-            self.columns[usize::from(column)].extend_to(self.rows);
+        for column in &self.wanted.whole {
+            self.columns[usize::from(*column)].extend_to(self.rows);
         }
         if self.reads_payload() {
             self.payloads.resize(self.rows, None);

@@ -230,7 +230,7 @@ fn read(words: &[u64], verdicts: &mut Vec<Verdict>) -> Result<(), Broke> {
     }
     if bits <= 1 {
         // Nearly all answers are yes or no, and among these two no branch is mispredicted.
-        let yes_or_no = |word: &u64| if word & 0xff == 0 { Verdict::Accept } else { Verdict::Reject };
+        let yes_or_no = |word: &u64| if word & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(words.iter().map(yes_or_no));
         return Ok(());
     }

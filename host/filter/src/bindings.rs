@@ -1,7 +1,7 @@
 //! The table of bindings.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -216,7 +216,7 @@ impl Bindings {
         let of = |entry: &Arc<Entry>| {
             let chain =
                 Chain::new(Arc::clone(&entry.binding), Arc::clone(&self.shadows), topic, subscription);
-            chain.of_entry(Arc::downgrade(entry))
+            chain.of_entry(Some(Arc::downgrade(entry)))
         };
         let chain = match found[..] {
             [] => return None,
@@ -252,8 +252,8 @@ impl Bindings {
     }
 
     /// The binding of a RocketMQ group, `topic@group`.
-    pub fn of_group(&self, group: &str) -> Option<Arc<Binding>> {
-        self.table.load().groups.get(group).map(|entry| Arc::clone(&entry.binding))
+    pub(crate) fn of_group(&self, group: &str) -> Option<(Arc<Binding>, Weak<Entry>)> {
+        self.table.load().groups.get(group).map(|entry| (Arc::clone(&entry.binding), Arc::downgrade(entry)))
     }
 
     /// What any binding names this class as, and with which configurations.

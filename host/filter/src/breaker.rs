@@ -1,8 +1,10 @@
 //! When a filter breaks on everything, it is left alone for a while: judging a batch one message at a
 //! time, each until its deadline, is the most expensive way to learn nothing.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use weir_extension::Broke;
 
 /// After this many batches in a row of which every message broke alone, a filter rests; one that has never given a verdict
@@ -44,11 +46,56 @@ pub(crate) struct Breaker {
     unanswered: usize,
 }
 
+/// A [`Breaker`] for all who judge by one chain. As long as its filter works, nobody locks it or writes to it.
+#[derive(Debug)]
+pub(crate) struct SharedBreaker {
+    /// The filter of which nothing is known but that it works, or [`NONE`]. Changes under the lock.
+    works: AtomicU64,
+    /// Held for moments, never across a call.
+    breaker: Mutex<Breaker>,
+}
+
+/// No filter's id.
+const NONE: u64 = u64::MAX;
+
 #[derive(Debug)]
 struct Rest {
     until: Instant,
     length: Duration,
     broke: Broke,
+}
+
+impl Default for SharedBreaker {
+    fn default() -> Self {
+        Self { works: AtomicU64::new(NONE), breaker: Mutex::default() }
+    }
+}
+
+impl SharedBreaker {
+    /// What is known of a filter's failures; `None` if its last batch got a verdict.
+    pub(crate) fn failures(&self, filter: u64) -> Option<MutexGuard<'_, Breaker>> {
+        (self.works.load(Ordering::Relaxed) != filter).then(|| self.lock())
+    }
+
+    /// See [`Breaker::resting`].
+    pub(crate) fn resting(&self, filter: u64, now: Instant) -> Option<(Duration, Broke)> {
+        self.failures(filter)?.resting(filter, now)
+    }
+
+    /// See [`Breaker::worked`].
+    pub(crate) fn worked(&self, filter: u64) {
+        if let Some(mut breaker) = self.failures(filter) {
+            breaker.worked(filter);
+            self.works.store(filter, Ordering::Relaxed);
+        }
+    }
+
+    /// For whatever else there is to ask and tell.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Breaker> {
+        let breaker = self.breaker.lock();
+        self.works.store(NONE, Ordering::Relaxed);
+        breaker
+    }
 }
 
 impl Breaker {

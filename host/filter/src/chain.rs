@@ -16,7 +16,7 @@ use weir_extension::{
 
 use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::bindings::Entry;
-use crate::breaker::Breaker;
+use crate::breaker::SharedBreaker;
 use crate::shadow::{Beside, Shadows};
 pub use outcome::{Failure, Judgement, Outcome, PauseReason, Paused};
 
@@ -45,8 +45,8 @@ pub struct Chain {
     /// Set where two patterns match the topic: there are no filters to call then.
     ambiguous: Option<PauseReason>,
     resolved: ArcSwapOption<Resolved>,
-    /// One a filter. Locked for a moment, never across a call.
-    breakers: Vec<Mutex<Breaker>>,
+    /// One a filter.
+    breakers: Vec<SharedBreaker>,
     /// The filter, by [`Configured::id`], that the last batch was not judged for, and why.
     held_up: Mutex<Option<(u64, PauseReason)>>,
     /// Whether there is one: so that a batch that is judged does not lock.
@@ -134,7 +134,7 @@ impl Chain {
         subscription: &str,
         about: &str,
     ) -> Self {
-        let breakers = binding.filters.iter().map(|_| Mutex::default()).collect();
+        let breakers = binding.filters.iter().map(|_| SharedBreaker::default()).collect();
         Self {
             binding,
             entry: None,
@@ -153,9 +153,13 @@ impl Chain {
         }
     }
 
-    /// For as long as the table of bindings has this.
-    pub(crate) fn of_entry(self, entry: Weak<Entry>) -> Self {
-        Self { entry: Some(entry), ..self }
+    /// For as long as the table of bindings has this, if it is from there.
+    pub(crate) fn of_entry(self, entry: Option<Weak<Entry>>) -> Self {
+        Self { entry, ..self }
+    }
+
+    pub(crate) fn is_bound(&self) -> bool {
+        self.entry.as_ref().is_none_or(|entry| entry.strong_count() > 0)
     }
 
     /// Paused for good: the next change of the table brings another chain.
@@ -321,7 +325,7 @@ impl Chain {
         }
         let filters = resolved.filters.iter().flatten().zip(&self.breakers);
         filters.into_iter().find_map(|(Called { filter, .. }, breaker)| {
-            let (retry_after, broke) = breaker.lock().resting(filter.id(), now)?;
+            let (retry_after, broke) = breaker.resting(filter.id(), now)?;
             Some(Paused::breaks_on_everything(filter.class(), broke, retry_after))
         })
     }
@@ -486,14 +490,13 @@ impl Pinned {
         let now = Instant::now();
         let standings = self.filters().enumerate().map(|(nth, (called, breaker))| {
             let Ok(Called { filter, .. }) = called else { return Standing::Works };
-            let breaker = breaker.lock();
             if self.is_left_alone(filter) || breaker.resting(filter.id(), now).is_some() {
                 return Standing::Works;
             }
-            let has_broken = match nth {
+            let has_broken = breaker.failures(filter.id()).is_some_and(|breaker| match nth {
                 0 => breaker.has_just_broken(filter.id()),
                 _ => breaker.has_rested(filter.id()),
-            };
+            });
             match filter.has_worked() {
                 _ if has_broken => Standing::Broke,
                 // One message may be to blame for one of them.
@@ -517,7 +520,7 @@ impl Pinned {
     /// came in its place.
     pub(crate) fn replaced(&self) -> Option<&ClassName> {
         let then = &self.resolved;
-        let is_bound = self.chain.entry.as_ref().is_none_or(|entry| entry.strong_count() > 0);
+        let is_bound = self.chain.is_bound();
         let has_changed = then.generation != self.chain.extensions.generation();
         if (is_bound && !has_changed) || self.standing() != Standing::Broke {
             return None;
@@ -537,7 +540,7 @@ impl Pinned {
     }
 
     /// The filters, in order, with what is known of their failures.
-    pub(crate) fn filters(&self) -> impl Iterator<Item = (&Result<Called, Unavailable>, &Mutex<Breaker>)> {
+    pub(crate) fn filters(&self) -> impl Iterator<Item = (&Result<Called, Unavailable>, &SharedBreaker)> {
         self.resolved.filters.iter().zip(&self.chain.breakers)
     }
 }

@@ -11,7 +11,7 @@ mod body;
 mod members;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub use body::BodyError;
 use members::Members;
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
-use crate::bindings::Bindings;
+use crate::bindings::{Bindings, Entry};
 use crate::chain::Chain;
 
 /// The filters of all groups.
@@ -315,14 +315,17 @@ impl GroupFilters {
         if let Some(known) = self.chains.lock().get(name).filter(known) {
             return Ok(Arc::clone(&known.chain));
         }
-        let binding = self.binding(&scope, name, named)?;
+        let (binding, entry) = self.binding(&scope, name, named)?;
         let mut chains = self.chains.lock();
-        let chain = match chains.get(name).filter(|known| **known.chain.binding() == *binding) {
+        let chain = match chains
+            .get(name)
+            .filter(|known| **known.chain.binding() == *binding && known.chain.is_bound())
+        {
             // With what is known of its filters' failures.
             Some(known) => Arc::clone(&known.chain),
             None => {
                 let shadows = Arc::clone(self.bindings.shadows());
-                Arc::new(Chain::of_group(binding, shadows, topic, group))
+                Arc::new(Chain::of_group(binding, shadows, topic, group).of_entry(entry))
             }
         };
         if chains.len() >= MAX_GROUPS && !chains.contains_key(name) {
@@ -363,12 +366,13 @@ impl GroupFilters {
         warn!(group = name, %class, "nothing is delivered to a group: the class that its consumers name is not installed");
     }
 
+    /// What judges for a group, and where the table of bindings has that, if it is from there.
     fn binding(
         &self,
         scope: &Scope,
         name: &str,
         named: Option<&ClassName>,
-    ) -> Result<Arc<Binding>, Unfiltered> {
+    ) -> Result<(Arc<Binding>, Option<Weak<Entry>>), Unfiltered> {
         let of = |class: &ClassName| {
             Arc::new(Binding {
                 target: Target::Group(name.to_owned()),
@@ -379,16 +383,16 @@ impl GroupFilters {
             })
         };
         if let Some(own) = self.extensions().of_group(scope) {
-            return Ok(of(&own.key.class));
+            return Ok((of(&own.key.class), None));
         }
         let is_there = |class: &&ClassName| {
             let standing = self.extensions().standing(class, Kind::Filter, None);
             !matches!(standing, Err(Unavailable::Missing { .. }))
         };
         if let Some(installed) = named.filter(is_there) {
-            return Ok(of(installed));
+            return Ok((of(installed), None));
         }
-        self.bindings.of_group(name).ok_or_else(|| {
+        self.bindings.of_group(name).map(|(binding, entry)| (binding, Some(entry))).ok_or_else(|| {
             let refused = self.refused.lock().get(name).map(|refused| refused.reason.clone());
             let reason = match (refused, named) {
                 (Some(refused), _) => format!("what its consumers sent was refused: {refused}"),

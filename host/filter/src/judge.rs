@@ -131,7 +131,7 @@ impl Worker {
                 batch.deliver_all(Failure::Away { class: class.clone() });
                 continue;
             }
-            if let Some((left, broke)) = breaker.lock().resting(id, began) {
+            if let Some((left, broke)) = breaker.resting(id, began) {
                 if batch.policy != OnFailure::Deliver {
                     return Judgement::Paused(Paused::breaks_on_everything(class, broke, left));
                 }
@@ -178,7 +178,7 @@ impl Worker {
             }
             let mut policy = batch.policy;
             match every_one_broke(&answers) {
-                None => breaker.lock().worked(id),
+                None => breaker.worked(id),
                 Some(broke) => {
                     let (rest, doubts) = {
                         let mut breaker = breaker.lock();

@@ -103,6 +103,9 @@ impl Connection<'_> {
             let text = "readCompacted only allowed on failover or exclusive subscriptions";
             return Err(Refused::new(ServerError::NotAllowedError, text));
         }
+        if request.replicate_subscription_state() {
+            return Err(Refused::replication());
+        }
         if !self.has_room() {
             return Err(too_many(self.service.limits.handles_per_connection));
         }

@@ -228,6 +228,55 @@ mod tests {
         }
     }
 
+    /// Key, ordering key, publish time, event time, producer and sequence id of each message, in both forms of a view.
+    #[track_caller]
+    fn check_metadata(entry: &Bytes, expected: &[[Cell<'_>; 6]]) {
+        use Field::{EventTime, Key, OrderingKey, Producer, PublishTime, SequenceId};
+        let topic = TopicName::new("t").unwrap();
+        let opened = PulsarEntries::new(1 << 20).open(entry).unwrap();
+        let fields: Arc<[Field]> = [Key, OrderingKey, PublishTime, EventTime, Producer, SequenceId].into();
+        for mut view in [Messages::new(fields.clone()), Messages::for_components(fields)] {
+            // Twice, since an entry is seldom the first of its view.
+            opened.view(&topic, &mut view);
+            opened.view(&topic, &mut view);
+            assert_eq!(view.len(), 2 * expected.len());
+            for (row, cells) in (0_u32..).zip(expected.iter().chain(expected)) {
+                let found: Vec<Cell<'_>> = (0..cells.len()).map(|column| view.cell(row, column)).collect();
+                assert_eq!(found, *cells, "row {row}");
+            }
+        }
+    }
+
+    #[test]
+    fn metadata_reach_the_view_of_a_single_message_and_of_a_batch() {
+        use Cell::{Missing, Number, Text};
+        let outer = MessageMetadata {
+            partition_key: Some("key".into()),
+            ordering_key: Some(Bytes::from_static(b"order")),
+            publish_time: 2000,
+            event_time: Some(1000),
+            producer_name: "p".into(),
+            sequence_id: 7,
+            ..MessageMetadata::default()
+        };
+        let alone = [Text("key"), Cell::Bytes(b"order"), Number(2000), Number(1000), Text("p"), Number(7)];
+        check_metadata(&entry::write(&outer, b""), &[alone]);
+
+        let own = SingleMessageMetadata {
+            partition_key: Some("own".into()),
+            ordering_key: Some(Bytes::from_static(b"\xff")),
+            event_time: Some(1001),
+            sequence_id: Some(8),
+            ..SingleMessageMetadata::default()
+        };
+        let mut batch = BatchBuilder::new();
+        batch.push(own, b"");
+        batch.push(SingleMessageMetadata { sequence_id: Some(9), ..SingleMessageMetadata::default() }, b"");
+        let first = [Text("own"), Cell::Bytes(b"\xff"), Number(2000), Number(1001), Text("p"), Number(8)];
+        let second = [Missing, Missing, Number(2000), Missing, Text("p"), Number(9)];
+        check_metadata(&batch.finish(outer, CompressionType::None).unwrap(), &[first, second]);
+    }
+
     #[test]
     fn keys_have_the_slots_that_pulsar_gives_them() {
         let of =

@@ -24,6 +24,12 @@ impl Refused {
         Self::new(ServerError::NotAllowedError, "transactions are not served")
     }
 
+    /// A subscription whose state is to be replicated to other clusters.
+    pub(super) fn replication() -> Self {
+        let text = "geo-replication is not served: subscribe without replicateSubscriptionState";
+        Self::new(ServerError::NotAllowedError, text)
+    }
+
     /// A consumer that this connection does not have. Pulsar says `MetadataError`.
     pub(super) fn no_consumer() -> Self {
         Self::new(ServerError::MetadataError, "Consumer not found")

@@ -1,7 +1,8 @@
 //! Appends through the store beside a bare file with the same syncs, in one run: what the engine costs.
 //!
 //! As many messages are under way as a stock client has, one by one or in batches of a hundred: for each that is
-//! acknowledged comes the next. The file is written, and synced once, for as many. Turns of both follow each other, so that a disk that changes its speed changes it for both;
+//! acknowledged comes the next. The file is written, and synced once, for as many; in one row that is each
+//! message alone. Turns of both follow each other, so that a disk that changes its speed changes it for both;
 //! the ratio is the median of the ratios of neighbouring turns.
 //!
 //! Run by `make bench`; exits with 1 when a bar is not held.
@@ -26,15 +27,18 @@ struct Kind {
     name: &'static str,
     bytes: usize,
     messages: usize,
+    /// Messages under way.
+    pending: usize,
     /// The least of a bare file's rate that a durable append is to have.
     bar: Option<f64>,
 }
 
-const KINDS: [Kind; 4] = [
-    Kind { name: "100 B", bytes: 100, messages: 1, bar: None },
-    Kind { name: "1 KiB", bytes: 1024, messages: 1, bar: Some(0.25) },
-    Kind { name: "100 of 100 B", bytes: 100 * 100, messages: 100, bar: Some(0.5) },
-    Kind { name: "100 of 1 KiB", bytes: 100 * 1024, messages: 100, bar: Some(0.5) },
+const KINDS: [Kind; 5] = [
+    Kind { name: "1 KiB, alone", bytes: 1024, messages: 1, pending: 1, bar: Some(0.25) },
+    Kind { name: "100 B", bytes: 100, messages: 1, pending: PENDING, bar: None },
+    Kind { name: "1 KiB", bytes: 1024, messages: 1, pending: PENDING, bar: Some(0.25) },
+    Kind { name: "100 of 100 B", bytes: 100 * 100, messages: 100, pending: PENDING, bar: Some(0.5) },
+    Kind { name: "100 of 1 KiB", bytes: 100 * 1024, messages: 100, pending: PENDING, bar: Some(0.5) },
 ];
 
 /// Messages under way: what a stock client lets wait for receipts.
@@ -73,7 +77,7 @@ fn measure(kind: &Kind, synced: bool) -> Result<[f64; 3], Failure> {
     let folder = tempfile::tempdir()?;
     let options = Options { sync_appends: synced, ..Options::default() };
     let (store, _) = Store::open(&folder.path().join("store"), options)?;
-    let (payload, pending) = (Bytes::from(pattern(kind.bytes)), PENDING / kind.messages);
+    let (payload, pending) = (Bytes::from(pattern(kind.bytes)), kind.pending / kind.messages);
     let (mut stores, mut bares, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..TURNS {
         let through_store = through_store(&store, &payload, pending)?;

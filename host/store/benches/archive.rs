@@ -318,7 +318,7 @@ fn measure(
         entries.iter().cycle().take(ENTRIES as usize).flatten().copied().collect::<Vec<u8>>().into();
     let megabytes = whole.len() as f64 / 1e6;
     let offload = store.offload();
-    let (mut times, mut tails): (Vec<[f64; 4]>, Vec<[f64; 2]>) = (Vec::new(), Vec::new());
+    let (mut times, mut tails): (Vec<[f64; 4]>, Vec<[f64; 3]>) = (Vec::new(), Vec::new());
     let (alone, crowded) = ledgers.split_at(TIMED);
     settle()?;
     for &ledger in alone {
@@ -340,7 +340,7 @@ fn measure(
         })?;
         let as_long = begun.elapsed();
         let quiet = beside(&store, &entries[0], || Ok(after(as_long).recv().map(drop)?))?;
-        tails.push([busy, quiet]);
+        tails.push([busy, quiet, megabytes * BESIDE as f64 / as_long.as_secs_f64()]);
     }
     let rate = |nth: usize| megabytes / median(times.iter().map(|times| times[nth]).collect());
     let ratio =
@@ -348,8 +348,9 @@ fn measure(
     table.row(&format!("offload to {name}"), [rate(0), rate(1)], "MB/s", ratio(0, 1), OFFLOAD_BAR);
     table.row(&format!("catch up from {name}"), [rate(2), rate(3)], "MB/s", ratio(2, 3), READ_BAR);
     let tail = |nth: usize| median(tails.iter().map(|tails| tails[nth]).collect());
-    let slower = median(tails.iter().map(|[busy, quiet]| busy / quiet).collect());
-    table.row(&format!("publish, p99, beside that to {name}"), [tail(0), tail(1)], "ms", slower, BESIDE_BAR);
+    let slower = median(tails.iter().map(|[busy, quiet, _]| busy / quiet).collect());
+    table.row(&format!("publish, p99, beside {name}"), [tail(0), tail(1)], "ms", slower, BESIDE_BAR);
+    writeln!(io::stdout(), "{:<38}{:>10.1}{:>10} MB/s", "  the offload meanwhile", tail(2), "")?;
     Ok(())
 }
 

@@ -8,27 +8,27 @@
 //! It is taken for good again once it has written something, and a file beside it as large as a group of
 //! entries: on a disk with room for a few bytes each next write would fail like the one before.
 
+mod removal;
+
 use std::fs::{self, File};
 use std::io::Write;
-use std::ops::{Bound, Range};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use fjall::config::{BlockSizePolicy, FilterPolicy};
-use fjall::{
-    AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Readable,
-};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Readable};
 use parking_lot::{Mutex, RwLock};
 
 use crate::entries::TopicId;
+use crate::files::{Cut, Files, Piece};
 use crate::health::Health;
 use crate::journal;
 use crate::layout::{self, TopicState};
 use crate::ledgers::trim::Floor;
 use crate::offload::Step;
-use crate::store::{LOCK_FILE, StoreError};
+use crate::store::{FORMAT, LEDGERS_FOLDER, LOCK_FILE, StoreError};
 
 /// The engine's cache of blocks read, in bytes.
 const CACHE_BYTES: u64 = 32 << 20;
@@ -39,10 +39,10 @@ const ENTRIES_IN_MEMORY_BYTES: u64 = 32 << 20;
 const ENTRIES_BLOCK_BYTES: u32 = 64 << 10;
 /// The same for each of the other tables.
 const RECORDS_IN_MEMORY_BYTES: u64 = 8 << 20;
+/// Marks and counters are few, and written over and over.
+const MARKS_IN_MEMORY_BYTES: u64 = 1 << 20;
 /// Threads that write out and merge. Two leave a small machine its cores.
 const WORKER_THREADS: usize = 2;
-/// Keys that one step of a deletion removes.
-const DELETE_STEP: usize = 1024;
 /// The pause before the second try to reopen; the first has none, each next one doubles it.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -54,6 +54,8 @@ const ROOM_FILE: &str = "room";
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 /// The store's counter that is written to see whether the engine writes.
 const RECOVERIES: &str = "recoveries";
+/// The key among them by which a write of the journal shows that it was synced before the next one began.
+pub(crate) const SYNCED: &str = "synced";
 
 /// The engine's number for the table of entries: the first that [`Disk::create`] makes.
 pub(crate) const ENTRIES_ID: u64 = 1;
@@ -61,6 +63,8 @@ pub(crate) const ENTRIES_ID: u64 = 1;
 /// The open engine and its tables.
 pub(crate) struct Engine {
     db: Database,
+    /// Grows each time that it is opened anew.
+    pub(crate) generation: u64,
     /// Topic, ledger, last entry → a run of entries. The one table that grows with traffic.
     pub(crate) entries: Keyspace,
     /// Topic → whether it is being deleted, and from which ledger on it is there; eight bytes and one, or ten,
@@ -80,10 +84,12 @@ pub(crate) struct Engine {
     pub(crate) offloads: Keyspace,
     /// Topic, ledger, attempt → the name of its upload, or nothing: an object that is to be deleted.
     pub(crate) unwanted: Keyspace,
+    /// Topic and ledger → how far the file of an open ledger is known, and synced.
+    pub(crate) marks: Keyspace,
 }
 
 impl Engine {
-    fn open(folder: &Path) -> Result<Self, StoreError> {
+    fn open(folder: &Path, generation: u64) -> Result<Self, StoreError> {
         let db = Database::builder(folder)
             .cache_size(CACHE_BYTES)
             .worker_threads(WORKER_THREADS)
@@ -106,11 +112,13 @@ impl Engine {
             records: table("records", RECORDS_IN_MEMORY_BYTES)?,
             cursors: table("cursors", RECORDS_IN_MEMORY_BYTES)?,
             rows: table("quarantine", RECORDS_IN_MEMORY_BYTES)?,
-            counters: table("counters", RECORDS_IN_MEMORY_BYTES)?,
+            counters: table("counters", MARKS_IN_MEMORY_BYTES)?,
             ledgers: table("ledgers", RECORDS_IN_MEMORY_BYTES)?,
             offloads: table("offloads", RECORDS_IN_MEMORY_BYTES)?,
             unwanted: table("unwanted-objects", RECORDS_IN_MEMORY_BYTES)?,
+            marks: table("marks", MARKS_IN_MEMORY_BYTES)?,
             entries,
+            generation,
             db,
         };
         if engine.entries.id() != ENTRIES_ID {
@@ -130,6 +138,12 @@ impl Engine {
         let bytes = <[u8; 8]>::try_from(&*value)
             .map_err(|_not_eight| StoreError::damaged("a counter is not eight bytes long"))?;
         Ok(u64::from_be_bytes(bytes))
+    }
+
+    /// Commits a batch, and makes it and all before it survive the end of the machine.
+    fn sync_with(&self, mut batch: OwnedWriteBatch) -> Result<(), StoreError> {
+        batch.insert(&self.counters, SYNCED, []);
+        Ok(batch.durability(Some(PersistMode::SyncAll)).commit()?)
     }
 }
 
@@ -228,6 +242,7 @@ struct State {
 
 pub(crate) struct Disk {
     folder: PathBuf,
+    pub(crate) files: Files,
     /// Readers and committers share it; reopening has it alone. Taken last: nothing else is locked or
     /// called while it is held.
     state: RwLock<State>,
@@ -245,15 +260,16 @@ pub(crate) struct Disk {
 impl Disk {
     /// Makes an empty engine in a folder that is not there yet.
     pub(crate) fn create(folder: &Path) -> Result<(), StoreError> {
-        let engine = Engine::open(folder)?;
+        let engine = Engine::open(folder, 0)?;
         engine.db.persist(PersistMode::SyncAll)?;
         Ok(())
     }
 
     pub(crate) fn open(folder: &Path, lock: File, faults: Faults) -> Result<Self, StoreError> {
-        let state = State { engine: Some(Engine::open(folder)?), failed: false, failures: 0, ever: 0 };
+        let state = State { engine: Some(Engine::open(folder, 0)?), failed: false, failures: 0, ever: 0 };
         Ok(Self {
             folder: folder.to_owned(),
+            files: Files::open(folder.with_file_name(LEDGERS_FOLDER))?,
             state: RwLock::new(state),
             health: Arc::default(),
             on_failure: OnceLock::new(),
@@ -294,6 +310,18 @@ impl Disk {
         durability: Durability,
         fill: impl FnOnce(&Engine, &mut OwnedWriteBatch) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        let committed =
+            self.commit_entries(durability, |engine, batch| Ok((fill(engine, batch)?, Vec::new())));
+        committed.map(|(filled, _journal)| filled)
+    }
+
+    /// As [`commit`](Self::commit), with the entries that `fill` gives back besides. Says, too, how durable the journal is
+    /// then, and so what was committed before: files may have made its sync needless.
+    pub(crate) fn commit_entries<'a, T>(
+        &self,
+        durability: Durability,
+        fill: impl FnOnce(&Engine, &mut OwnedWriteBatch) -> Result<(T, Vec<Piece<'a>>), StoreError>,
+    ) -> Result<(T, Durability), StoreError> {
         self.recover()?;
         let result = {
             let state = self.state.read();
@@ -301,8 +329,10 @@ impl Disk {
                 return Err(self.refusal());
             };
             let mut batch = engine.db.batch();
-            let filled = fill(engine, &mut batch)?;
-            self.write(batch, durability).map(|()| (filled, state.failures))
+            let (filled, pieces) = fill(engine, &mut batch)?;
+            self.write(engine, batch, &pieces, durability)
+                .inspect_err(|_| self.files.refuse(&pieces))
+                .map(|journal| ((filled, journal), state.failures))
         };
         match result {
             Ok((filled, 0)) => Ok(filled),
@@ -323,10 +353,14 @@ impl Disk {
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let result = {
             let state = self.state.read();
-            let Some(engine) = state.engine.as_ref().filter(|_| !state.failed) else {
+            let Some(engine) = &state.engine else { return Err(self.refusal()) };
+            let mut batch = engine.db.batch();
+            // Also while writes fail: a full disk has room for what it took.
+            let synced = self.files.sync(engine, &mut batch);
+            if state.failed {
                 return Err(self.refusal());
-            };
-            self.faults.check(Point::Sync).and_then(|()| Ok(engine.db.persist(PersistMode::SyncAll)?))
+            }
+            synced.and_then(|()| self.faults.check(Point::Sync)).and_then(|()| engine.sync_with(batch))
         };
         result.map_err(|error| self.failed(error))
     }
@@ -360,21 +394,41 @@ impl Disk {
         }
     }
 
-    fn write(&self, batch: OwnedWriteBatch, durability: Durability) -> Result<(), StoreError> {
+    /// Gives back how durable the journal is.
+    fn write(
+        &self,
+        engine: &Engine,
+        mut batch: OwnedWriteBatch,
+        pieces: &[Piece<'_>],
+        durability: Durability,
+    ) -> Result<Durability, StoreError> {
         self.faults.check(Point::Write)?;
         // A microsecond or two, where writing and syncing take a hundred. Where nobody waits for that, now and then will do.
         if durability == Durability::Machine || self.is_time_to_look() {
             self.check_place()?;
         }
-        let (mode, then) = match durability {
-            Durability::Process => (PersistMode::Buffer, Point::Written),
-            Durability::Machine => (PersistMode::SyncAll, Point::Sync),
-        };
-        if let Err(error) = self.faults.check(then) {
+        let journal = self.files.put(engine, &mut batch, pieces, durability)?;
+        let is_synced = journal == Durability::Machine && !batch.is_empty();
+        let fault = self.faults.check(if is_synced { Point::Sync } else { Point::Written });
+        if !is_synced || fault.is_err() {
             batch.durability(Some(PersistMode::Buffer)).commit()?;
-            return Err(error);
+            return fault.map(|()| Durability::Process);
         }
-        Ok(batch.durability(Some(mode)).commit()?)
+        // What is written down for good may speak of entries that came before it.
+        self.files.sync(engine, &mut batch)?;
+        engine.sync_with(batch).map(|()| Durability::Machine)
+    }
+
+    /// Makes the engine agree with the files of ledgers, at the start. Gives back a sentence for each cut.
+    pub(crate) fn recover_files(&self) -> Result<Vec<String>, StoreError> {
+        self.read(|engine| {
+            let mut batch = engine.db.batch();
+            let cuts = self.files.recover(engine, &mut batch)?;
+            if !batch.is_empty() {
+                engine.sync_with(batch)?;
+            }
+            Ok(cuts.iter().map(Cut::to_string).collect())
+        })
     }
 
     /// Whether writes fail at this moment, and how many writes and tries to recover failed since the start.
@@ -467,13 +521,20 @@ impl Disk {
         // The old engine has to be gone, with its lock, before the folder can be opened again.
         state.engine = None;
         // A write that ended early is a torn tail, as after a crash.
-        if let Some(sentence) = journal::cut_torn_tail(&self.folder)? {
+        if let Some(sentence) = journal::cut_torn_tail(&self.folder, FORMAT)? {
             tracing::warn!(folder = %self.folder.display(), "{sentence}");
         }
-        let engine = state.engine.insert(Engine::open(&self.folder)?);
+        let engine = state.engine.insert(Engine::open(&self.folder, state.ever)?);
         let mut batch = engine.db.batch();
+        for cut in self.files.recover(engine, &mut batch)? {
+            if let Cut::Lost(..) = cut {
+                // Whoever uses the store remembers them, and would pass over those that come in their place.
+                return Err(StoreError::damaged(&format!("{cut}: start weir anew to go on without them")));
+            }
+            tracing::warn!("{cut}");
+        }
         batch.insert(&engine.counters, RECOVERIES, (engine.counter(RECOVERIES)? + 1).to_be_bytes());
-        self.write(batch, Durability::Machine)
+        self.write(engine, batch, &[], Durability::Machine).map(drop)
     }
 
     fn try_room(&self) -> Result<(), StoreError> {
@@ -488,128 +549,6 @@ impl Disk {
         });
         let removed = fs::remove_file(&path);
         Ok(tried.and(removed)?)
-    }
-
-    /// Marks a topic as being deleted, durably; from here on a crash does not bring it back.
-    pub(crate) fn begin_deletion(&self, topic: TopicId) -> Result<(), StoreError> {
-        self.commit(Durability::Machine, |engine, batch| {
-            batch.insert(&engine.topics, layout::topic_key(topic), layout::deleting_topic());
-            Ok(())
-        })
-    }
-
-    /// Removes what a topic has, in steps, so that no batch grows with the topic; `go_on` is asked before
-    /// each. Gives back whether nothing is left.
-    pub(crate) fn finish_deletion(
-        &self,
-        topic: TopicId,
-        go_on: &dyn Fn() -> bool,
-    ) -> Result<bool, StoreError> {
-        if !self.disown_below(topic, Bound::Unbounded, go_on)? {
-            return Ok(false);
-        }
-        let from = layout::topic_key(topic);
-        // Behind the topic's last key: two numbers, or text, in which this byte is never found.
-        let to = [&from[..], &[u8::MAX; 17]].concat();
-        let all = &from[..]..&to[..];
-        if !self.remove_entries(all.clone(), all, go_on)? {
-            return Ok(false);
-        }
-        let tables: [fn(&Engine) -> &Keyspace; 3] = [|e| &e.cursors, |e| &e.rows, |e| &e.ledgers];
-        for table in tables {
-            if !self.remove_range(table, &from, &to, go_on)? {
-                return Ok(false);
-            }
-        }
-        self.commit(Durability::Machine, |engine, batch| {
-            batch.remove(&engine.topics, layout::topic_key(topic));
-            Ok(())
-        })?;
-        Ok(true)
-    }
-
-    /// Removes entries, where none is appended any more, as [`remove_range`](Self::remove_range) does; and gives back the
-    /// room of files that hold nothing but what lies `around` them, where nothing is left either, nor will be. What lies in
-    /// a file together with other entries takes room until the engine merges that file.
-    ///
-    /// Some may be seen again until it has come to its end, so whoever hides them does so until then; those around them
-    /// may be for good, after a crash.
-    pub(crate) fn remove_entries(
-        &self,
-        gone: Range<&[u8]>,
-        around: Range<&[u8]>,
-        go_on: &dyn Fn() -> bool,
-    ) -> Result<bool, StoreError> {
-        // First, so that the journal has all removals: what it has of the entries may be read again at the next start.
-        if !self.remove_range(|engine| &engine.entries, gone.start, gone.end, go_on)? {
-            return Ok(false);
-        }
-        let Range { start: from, end: to } = around;
-        // Dropping none costs five fsyncs while others wait.
-        let has_files = self.read(|engine| {
-            let version = engine.entries.tree.current_version();
-            let has_one = version.iter_tables().any(|table| {
-                let keys = &table.metadata.key_range;
-                **keys.min() >= *from && **keys.max() < *to
-            });
-            Ok(has_one)
-        })?;
-        if !has_files {
-            return Ok(true);
-        }
-        // Removals are small, and would be merged with what they remove only when much else has been written.
-        let dropped = self.read(|engine| {
-            let before = engine.entries.disk_space();
-            engine.entries.tree.drop_range::<&[u8], _>(from..to).map_err(fjall::Error::from)?;
-            Ok(engine.entries.disk_space() < before)
-        })?;
-        // A file that went may have held the removal of what lies in one that stays.
-        if !self.remove_range(|engine| &engine.entries, from, to, go_on)? {
-            return Ok(false);
-        }
-        if dropped {
-            // The engine lets go of files when it begins to write out what it holds, if it holds something.
-            self.commit(Durability::Process, |engine, batch| {
-                batch.remove(&engine.entries, from);
-                Ok(())
-            })?;
-            self.read(|engine| Ok(engine.entries.rotate_memtable()?))?;
-        }
-        Ok(true)
-    }
-
-    /// Removes the keys from `from` (inclusive) to `to` (exclusive) of a table, in steps; `go_on` is asked
-    /// before each. Gives back whether nothing is left.
-    pub(crate) fn remove_range(
-        &self,
-        table: fn(&Engine) -> &Keyspace,
-        from: &[u8],
-        to: &[u8],
-        go_on: &dyn Fn() -> bool,
-    ) -> Result<bool, StoreError> {
-        let mut after: Option<fjall::UserKey> = None;
-        loop {
-            if !go_on() {
-                return Ok(false);
-            }
-            after = self.commit(Durability::Process, |engine, batch| {
-                let table = table(engine);
-                let from = match &after {
-                    None => Bound::Included(from),
-                    Some(key) => Bound::Excluded(&**key),
-                };
-                let mut last = None;
-                for guard in table.range::<&[u8], _>((from, Bound::Excluded(to))).take(DELETE_STEP) {
-                    let key = guard.key()?;
-                    batch.remove(table, key.clone());
-                    last = Some(key);
-                }
-                Ok(last)
-            })?;
-            if after.is_none() {
-                return Ok(true);
-            }
-        }
     }
 
     /// The topics that have, or had, entries.

@@ -1,5 +1,5 @@
-//! The bytes of keys and values: data format 4. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
-//! each entry; what they have is read as it is.)
+//! The bytes of keys and values: data format 5. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
+//! each entry, format 4 no files of ledgers; what they have is read as it is.)
 //!
 //! Numbers in keys are big-endian, so that their order is the order of the bytes. A change of anything
 //! here is a new [`FORMAT`](crate::store::FORMAT); what was added so that an earlier weir passes over it (rows of
@@ -13,13 +13,15 @@ use crate::quarantine::{self, MAX_REASON_BYTES, MAX_WORD_BYTES, MessagePlace};
 use crate::records::CursorState;
 use crate::store::StoreError;
 
+mod file;
 mod ledger;
 mod object;
 mod run;
 
+pub(crate) use file::{Extent, Frame, Marks, Record, Written};
 pub(crate) use ledger::{Row, decode_ledger_key, ledger_key};
 pub(crate) use object::{ObjectRow, decode_object_key, object_key};
-pub(crate) use run::{Entries, HEADER_BYTES, NewRun, Run};
+pub(crate) use run::{Body, Entries, FILED_RUN_BYTES, HEADER_BYTES, NewRun, RUN_BYTES, Run};
 
 /// Topic, ledger, entry: eight bytes each.
 pub(crate) const ENTRY_KEY_BYTES: usize = 24;

@@ -2,7 +2,7 @@
 //!
 //! Entries lie behind [`EntryLog`], so that measuring may choose another engine for them; metadata and
 //! cursors are records by table and key. All of it is one engine (fjall, a log-structured tree) in one
-//! folder, written through one journal:
+//! folder, written through one journal; but what one ledger gets in bulk lies in a file of its own:
 //!
 //! | file | holds |
 //! | --- | --- |
@@ -19,6 +19,7 @@
 //! | `aside` | threads for work that nobody waits for |
 //! | `writer` | the writing thread: positions, group commit, one fsync a group |
 //! | `disk` | the engine: commit, failure and reopening |
+//! | `files` | files of ledgers: writing, reading, recovery |
 //! | `health` | whether writes are taken, for whoever asks |
 //! | `journal` | cutting a torn tail before the engine reads it |
 //! | `layout` | bytes of keys and values |
@@ -26,6 +27,7 @@
 mod aside;
 mod disk;
 pub mod entries;
+mod files;
 mod health;
 mod journal;
 mod layout;

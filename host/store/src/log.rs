@@ -18,7 +18,7 @@ use crate::offload::tiers::{self, Tiers};
 use crate::offload::{Batch, Objects};
 use crate::store::{Options, StoreError};
 use crate::traffic::Traffic;
-use crate::writer::{Append, Deleted, Queue, Writer};
+use crate::writer::{Append, Deleted, Queue, Syncer, Writer};
 
 /// The engine's limit for a value, less our header.
 const MAX_ENTRY_BYTES: usize = u32::MAX as usize - HEADER_BYTES;
@@ -55,7 +55,9 @@ impl Log {
         let rolling = Arc::new(RwLock::new(Rolling::BY_ENTRIES));
         let waiting = queue.clone();
         disk.on_failure(move || waiting.look_again());
+        let synced = disk.clone();
         let writer = Writer {
+            syncer: Syncer::start(move || synced.sync())?,
             disk: disk.clone(),
             queue: queue.clone(),
             deleted: deleted.clone(),
@@ -140,9 +142,7 @@ impl EntryLog for Log {
 
     fn search(&self, topic: TopicId, from: Position, search: Search<'_>) -> Result<Found, StoreError> {
         let mut batch = Batch::new(search);
-        if !self.is_deleted(topic) {
-            self.read_into(topic, from, &mut batch)?;
-        }
+        self.read_into(topic, from, &mut batch)?;
         Ok(batch.found)
     }
 

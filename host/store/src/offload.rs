@@ -8,9 +8,9 @@
 //! | `opened`, if it goes in parts | – | parts that only the store knows of: they are found by the sweep |
 //! | `noted`, if so | what the store calls them | parts to be given up |
 //! | `written` | – | an object to be deleted |
-//! | `checked`: read back, every checksum and count | – | the same |
+//! | `checked`: read back, every checksum | – | the same |
 //! | `recorded` | that the object is the ledger's, in the batch that takes its name off the others | an offloaded ledger |
-//! | `hidden`, once the lag is over and the object was looked at again | that the entries on disk are going | some of them |
+//! | `hidden`, once the lag is over and the object was read again and unpacked | that the entries on disk are going | some of them |
 //! | `dropped` | – | the same |
 //! | `disowned`: the ledger or its topic is deleted | the object's name, as one to be deleted, in the batch that forgets the ledger | that name |
 //! | `deleted` | – | that name; deleting nothing is no error |

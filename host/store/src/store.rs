@@ -1,7 +1,7 @@
 //! Opening the store: one folder, one data format with a version, one process.
 //!
-//! The folder holds `format` (a line that names the version), `lock`, and `engine/`, which belongs to the
-//! engine. A new engine is made beside as `engine.new` and renamed, so that a crash while it is made
+//! The folder holds `format` (a line that names the version), `lock`, `ledgers/`, and `engine/`, which belongs to
+//! the engine. A new engine is made beside as `engine.new` and renamed, so that a crash while it is made
 //! leaves nothing that looks like data.
 
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ use crate::records::Records;
 use crate::room::Room;
 
 /// The version of the data format that this weir writes and reads.
-pub const FORMAT: u32 = 4;
+pub const FORMAT: u32 = 5;
 
 /// The oldest format that is read: it becomes [`FORMAT`] when it is opened, and is refused by older weirs then.
 const OLDEST_FORMAT: u32 = 1;
@@ -29,6 +29,7 @@ const FORMAT_FILE: &str = "format";
 const FORMAT_WORDS: &str = "weir store format ";
 pub(crate) const LOCK_FILE: &str = "lock";
 pub(crate) const ENGINE_FOLDER: &str = "engine";
+pub(crate) const LEDGERS_FOLDER: &str = "ledgers";
 const NEW_ENGINE_FOLDER: &str = "engine.new";
 
 /// What may be chosen.
@@ -38,7 +39,7 @@ pub struct Options {
     /// Pulsar: `managedLedgerMaxEntriesPerLedger`.
     pub max_entries_per_ledger: u64,
     /// An append is answered once it survives the end of the machine. Else once it survives that of the process; the
-    /// machine may then take what came in its last half second with it. Default: true. Pulsar: `journalSyncData`.
+    /// machine may then take what came in its last second with it. Default: true. Pulsar: `journalSyncData`.
     pub sync_appends: bool,
 }
 
@@ -237,11 +238,11 @@ impl Store {
     ) -> Result<(Self, Recovered), StoreError> {
         fs::create_dir_all(folder)?;
         let lock = lock(folder)?;
-        check_format(folder)?;
+        let format = check_format(folder)?;
         let engine = folder.join(ENGINE_FOLDER);
         let mut repaired = Vec::new();
         if engine.try_exists()? {
-            repaired.extend(journal::cut_torn_tail(&engine)?);
+            repaired.extend(journal::cut_torn_tail(&engine, format)?);
         } else {
             let new = folder.join(NEW_ENGINE_FOLDER);
             if new.try_exists()? {
@@ -251,10 +252,15 @@ impl Store {
             fs::rename(&new, &engine)?;
             File::open(folder)?.sync_all()?;
         }
+        if format < FORMAT {
+            // Before anything of the new one is written: nobody takes that for the old one.
+            write_format(folder)?;
+        }
+        let disk = Arc::new(Disk::open(&engine, lock, faults)?);
+        repaired.extend(disk.recover_files()?);
         for sentence in &repaired {
             tracing::warn!(folder = %folder.display(), "{sentence}");
         }
-        let disk = Arc::new(Disk::open(&engine, lock, faults)?);
         let mut topics = disk.topics()?;
         topics.offloaded = disk.last_offloaded()?;
         let live = topics.live.len();
@@ -292,17 +298,15 @@ fn lock(folder: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// Compares the folder's format with ours; a folder without data gets ours.
-fn check_format(folder: &Path) -> Result<(), StoreError> {
+/// The folder's format, if we read it; a folder without data gets ours.
+fn check_format(folder: &Path) -> Result<u32, StoreError> {
     let path = folder.join(FORMAT_FILE);
     let found = match fs::read_to_string(&path) {
-        Ok(text) if text.trim_end() == format!("{FORMAT_WORDS}{FORMAT}") => return Ok(()),
         Ok(text) => match text.trim_end().strip_prefix(FORMAT_WORDS) {
-            Some(version) if version.parse().is_ok_and(|found| (OLDEST_FORMAT..FORMAT).contains(&found)) => {
-                // Before anything of the new one is written: nobody takes that for the old one.
-                return write_format(folder, &path);
-            }
-            Some(version) => version.chars().take(16).collect(),
+            Some(version) => match version.parse() {
+                Ok(found @ OLDEST_FORMAT..=FORMAT) => return Ok(found),
+                _ => version.chars().take(16).collect(),
+            },
             None => "unknown (its file `format` is not ours)".to_owned(),
         },
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -310,7 +314,7 @@ fn check_format(folder: &Path) -> Result<(), StoreError> {
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if !folder.join(ENGINE_FOLDER).try_exists()? {
-                return write_format(folder, &path);
+                return write_format(folder).map(|()| FORMAT);
             }
             "unknown (its file `format` is missing)".to_owned()
         }
@@ -319,7 +323,8 @@ fn check_format(folder: &Path) -> Result<(), StoreError> {
     Err(StoreError::Format { folder: folder.display().to_string(), found, expected: FORMAT })
 }
 
-fn write_format(folder: &Path, path: &Path) -> Result<(), StoreError> {
+fn write_format(folder: &Path) -> Result<(), StoreError> {
+    let path = folder.join(FORMAT_FILE);
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
     writeln!(file, "{FORMAT_WORDS}{FORMAT}")?;

@@ -7,9 +7,11 @@
 
 mod ledgers;
 mod queue;
+mod syncer;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,7 +21,8 @@ use parking_lot::RwLock;
 
 use crate::disk::{Disk, Durability, Engine};
 use crate::entries::{Appended, Counts, Position, TopicId};
-use crate::layout::{self, NewRun, Row};
+use crate::files::{LedgerId, Piece};
+use crate::layout::Row;
 use crate::ledgers::rows::{self, View};
 use crate::ledgers::trim::Floors;
 use crate::ledgers::{Clock, Rolling};
@@ -28,6 +31,7 @@ use crate::store::StoreError;
 
 use queue::Work;
 pub(crate) use queue::{Append, MAX_HELD_BYTES, MAX_HELD_ENTRIES, Queue};
+pub(crate) use syncer::Syncer;
 
 const NEXT_LEDGER: &str = "next-ledger";
 
@@ -39,11 +43,16 @@ pub(crate) struct Tail {
     row: Row,
     /// What the topic has taken so far.
     taken: Counts,
+    /// Of the engine that it was begun in. One that is opened anew holds what the disk has: each topic goes on behind that,
+    /// in a new ledger.
+    generation: u64,
 }
 
 impl Tail {
-    fn begin(ledger: u64, now: u64, taken: Counts) -> Self {
-        Self { ledger, row: Row::begun(now, taken), taken }
+    /// No entries yet, of those that come next.
+    fn piece<'a>(&self, topic: TopicId) -> Piece<'a> {
+        let id = LedgerId { topic, ledger: self.ledger };
+        Piece { id, first: self.holds().entries, before: self.taken, entries: Vec::new(), is_last: false }
     }
 
     /// What the open ledger holds.
@@ -58,6 +67,7 @@ pub(crate) type Deleted = RwLock<HashSet<TopicId>>;
 pub(crate) struct Writer {
     pub(crate) disk: Arc<Disk>,
     pub(crate) queue: Arc<Queue>,
+    pub(crate) syncer: Syncer,
     pub(crate) deleted: Arc<Deleted>,
     pub(crate) floors: Arc<Floors>,
     pub(crate) tiers: Arc<Tiers>,
@@ -73,17 +83,15 @@ impl Writer {
     pub(crate) fn run(mut self) {
         loop {
             match self.queue.next() {
-                Work::Group { appends, durability, covers_sync } => {
-                    if !self.write(appends, durability) && covers_sync {
-                        self.queue.sync_soon();
+                Work::Group { appends, durability, sync_at } => {
+                    match (self.write(appends, durability), sync_at) {
+                        (true, _) => {}
+                        (false, Some(deadline)) => self.queue.sync_by(deadline),
+                        (false, None) => self.queue.sync_soon(),
                     }
                 }
                 Work::Run(task) => task(&mut self),
-                Work::Sync => {
-                    if let Err(error) = self.disk.sync() {
-                        tracing::warn!(%error, "cursors not synced; the next write tries again");
-                    }
-                }
+                Work::Sync => self.syncer.sync(),
                 // What became of it is logged there.
                 Work::Recover => drop(self.disk.recover()),
                 Work::Stop => return,
@@ -91,17 +99,17 @@ impl Writer {
         }
     }
 
-    /// Writes a group and answers each of it, in order. Returns whether it was written.
+    /// Writes a group and answers each of it, in order. Gives back whether the journal was synced with it.
     fn write(&mut self, appends: Vec<Append>, durability: Durability) -> bool {
         let (entries, bytes) = (appends.len(), appends.iter().map(|append| append.bytes.len()).sum());
         let (disk, begun) = (self.disk.clone(), Instant::now());
-        let result = disk.commit(durability, |engine, batch| self.fill(engine, batch, &appends));
-        let written = result.is_ok();
-        let sync = (written && durability == Durability::Machine).then(|| begun.elapsed());
+        let result = disk.commit_entries(durability, |engine, batch| self.fill(engine, batch, &appends));
+        let is_synced = matches!(result, Ok((_, Durability::Machine)));
+        let sync = (result.is_ok() && durability == Durability::Machine).then(|| begun.elapsed());
         // Before anybody is answered: who gives back the room that he took for an entry finds that there is room.
         self.queue.written(entries, bytes, sync);
         match result {
-            Ok((tails, positions)) => {
+            Ok((Placed { tails, positions }, _)) => {
                 self.tails.extend(tails);
                 for (append, position) in appends.into_iter().zip(positions) {
                     if position.is_err() {
@@ -122,19 +130,18 @@ impl Writer {
                 }
             }
         }
-        written
+        is_synced
     }
 
-    /// Puts a group into a batch: what a topic gets of it goes into runs. Changes nothing of ours: the commit may still
-    /// fail.
-    #[expect(clippy::type_complexity, reason = "two results of one pass, named where they are taken apart")]
-    fn fill(
+    /// Gives a group its positions, and sorts it by ledgers, whose rows go into the batch. Changes nothing of ours: the commit
+    /// may still fail.
+    fn fill<'a>(
         &self,
         engine: &Engine,
         batch: &mut OwnedWriteBatch,
-        appends: &[Append],
-    ) -> Result<(HashMap<TopicId, Tail>, Vec<Result<Position, StoreError>>), StoreError> {
-        let mut filling = HashMap::new();
+        appends: &'a [Append],
+    ) -> Result<(Placed, Vec<Piece<'a>>), StoreError> {
+        let (mut filling, mut pieces) = (HashMap::new(), Vec::new());
         let mut positions = Vec::with_capacity(appends.len());
         let first_ledger = engine.counter(NEXT_LEDGER)?;
         let mut next_ledger = first_ledger;
@@ -149,45 +156,38 @@ impl Writer {
                 positions.push(Err(StoreError::TopicDeleted(topic)));
                 continue;
             }
-            let Filling { tail, run } = match filling.entry(topic) {
+            let Filling { tail, piece } = match filling.entry(topic) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
                     let tail = match self.tails.get(&topic) {
-                        Some(tail) => *tail,
-                        None => {
+                        Some(tail) if tail.generation == engine.generation => *tail,
+                        _ => {
                             Disk::note_topic(engine, batch, topic)?;
-                            let taken = View::new(engine, topic).close(batch, now)?;
+                            let taken = close(engine, batch, topic, now, &mut pieces)?;
                             self.begin(engine, batch, topic, &mut next_ledger, now, taken)
                         }
                     };
-                    new.insert(Filling { tail, run: NewRun::behind(tail.taken) })
+                    new.insert(Filling { tail, piece: tail.piece(topic) })
                 }
             };
             let age = now.saturating_sub(tail.row.created_at);
             if rolling.is_full(tail.holds(), self.max_entries_per_ledger, age) {
-                put_run(engine, batch, topic, tail, run);
                 rows::put(engine, batch, topic, tail.ledger, &tail.row.closed(now, tail.taken));
                 *tail = self.begin(engine, batch, topic, &mut next_ledger, now, tail.taken);
+                pieces.push(Piece { is_last: true, ..mem::replace(piece, tail.piece(topic)) });
             }
-            if !run.push(append.messages, &append.bytes) {
-                put_run(engine, batch, topic, tail, run);
-                let is_taken = run.push(append.messages, &append.bytes);
-                debug_assert!(is_taken, "an empty run takes any");
-            }
+            piece.entries.push((append.messages, &append.bytes));
             positions.push(Ok(Position { ledger: tail.ledger, entry: tail.holds().entries }));
             tail.taken.entries += 1;
             tail.taken.messages += u64::from(append.messages);
             tail.taken.bytes += append.bytes.len() as u64;
         }
-        let put_last = |(topic, Filling { tail, mut run })| {
-            put_run(engine, batch, topic, &tail, &mut run);
-            (topic, tail)
-        };
-        let tails = filling.into_iter().map(put_last).collect();
+        let tails = filling.iter().map(|(topic, filling)| (*topic, filling.tail)).collect();
+        pieces.extend(filling.into_values().map(|filling| filling.piece));
         if next_ledger != first_ledger {
             batch.insert(&engine.counters, NEXT_LEDGER, next_ledger.to_be_bytes());
         }
-        Ok((tails, positions))
+        Ok((Placed { tails, positions }, pieces))
     }
 
     /// Begins a topic's next ledger in this batch.
@@ -200,7 +200,8 @@ impl Writer {
         now: u64,
         taken: Counts,
     ) -> Tail {
-        let tail = Tail::begin(*next_ledger, now, taken);
+        let tail =
+            Tail { ledger: *next_ledger, row: Row::begun(now, taken), taken, generation: engine.generation };
         *next_ledger += 1;
         rows::put(engine, batch, topic, tail.ledger, &tail.row);
         tail
@@ -219,17 +220,28 @@ impl Writer {
 /// What a topic gets of a group.
 struct Filling<'a> {
     tail: Tail,
-    /// The last entries of the tail that are not in the batch yet.
-    run: NewRun<'a>,
+    /// What its open ledger gets.
+    piece: Piece<'a>,
 }
 
-/// Puts a run, with which this tail ends, into a batch if it has an entry, and begins the next.
-fn put_run(engine: &Engine, batch: &mut OwnedWriteBatch, topic: TopicId, tail: &Tail, run: &mut NewRun<'_>) {
-    if !run.is_empty() {
-        let last = Position { ledger: tail.ledger, entry: tail.holds().entries - 1 };
-        batch.insert(&engine.entries, layout::entry_key(topic, last), run.encode());
-    }
-    *run = NewRun::behind(tail.taken);
+/// Where a group lies once it is committed.
+struct Placed {
+    tails: Vec<(TopicId, Tail)>,
+    /// One for each append.
+    positions: Vec<Result<Position, StoreError>>,
+}
+
+/// Closes the ledger that the engine has open for a topic, if there is one. Gives back what the topic has taken so far.
+fn close(
+    engine: &Engine,
+    batch: &mut OwnedWriteBatch,
+    topic: TopicId,
+    now: u64,
+    pieces: &mut Vec<Piece<'_>>,
+) -> Result<Counts, StoreError> {
+    let view = View::new(engine, topic);
+    pieces.extend(view.current()?.map(|ledger| Piece::end_of(LedgerId { topic, ledger })));
+    view.close(batch, now)
 }
 
 /// Calls what the caller gave us. It must not panic; if it does, the others still get their answers.

@@ -1,7 +1,8 @@
 //! `kill -9` while appends are under way: what was acknowledged is there, in order, once.
 //!
 //! Run as a child of itself: the parent reads what the child says is acknowledged, kills it somewhere in
-//! the middle, opens the folder and compares; five times on one folder.
+//! the middle, opens the folder and compares; ten times on one folder, with appends that wait for the disk and with
+//! those that do not.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -20,14 +21,16 @@ const OPTIONS: Options = Options { max_entries_per_ledger: 100, sync_appends: tr
 /// How many appends of the child are under way at once.
 const WINDOW: usize = 64;
 /// The acknowledgements after which the child is killed, one for each round.
-const ROUNDS: [usize; 5] = [1, 700, 40, 2_000, 3];
+const ROUNDS: [usize; 10] = [1, 1, 700, 700, 40, 40, 2_000, 2_000, 3, 3];
+/// Every other time so many appends in a row are for one topic, whose file gets them; else topics take turns.
+const IN_A_ROW: u64 = 300;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
 fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().collect();
     match arguments.get(1).map(String::as_str) {
-        Some("append-until-killed") => append_until_killed(Path::new(&arguments[2])),
+        Some("append-until-killed") => append_until_killed(Path::new(&arguments[2]), arguments[3].parse()?),
         // Test runners ask for a list.
         Some("--list") => Ok(()),
         _ => acknowledged_appends_survive_a_kill(),
@@ -35,8 +38,8 @@ fn main() -> Result<(), Failure> {
 }
 
 /// The child. A line a fact: `sent is acknowledged at ledger:entry`, as numbers.
-fn append_until_killed(folder: &Path) -> Result<(), Failure> {
-    let (store, _) = Store::open(folder, OPTIONS)?;
+fn append_until_killed(folder: &Path, sync_appends: bool) -> Result<(), Failure> {
+    let (store, _) = Store::open(folder, Options { sync_appends, ..OPTIONS })?;
     let (log, records) = (store.entries(), store.records());
     let mut next = HashMap::new();
     for topic in 0..TOPICS {
@@ -49,7 +52,8 @@ fn append_until_killed(folder: &Path) -> Result<(), Failure> {
         if stop.load(Ordering::SeqCst) {
             return Ok(());
         }
-        let topic = turn % TOPICS;
+        let row = turn / IN_A_ROW;
+        let topic = if row.is_multiple_of(2) { row } else { turn } % TOPICS;
         let number = next.get_mut(&topic).ok_or("an unknown topic")?;
         let (sent, permits, stop) = (*number, permits.clone(), stop.clone());
         *number += 1;
@@ -86,6 +90,7 @@ fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
         let mut child = Command::new(std::env::current_exe()?)
             .arg("append-until-killed")
             .arg(folder.path())
+            .arg((round % 2 == 0).to_string())
             .stdout(Stdio::piped())
             .spawn()?;
         let cursors = watch(&mut child, enough, &mut acknowledged)?;
@@ -117,6 +122,7 @@ fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
             recovered.repaired
         )?;
     }
+    assert!(folder.path().join("ledgers").read_dir()?.count() > 0, "nothing went into a file");
     assert!(acknowledged.len() >= ROUNDS.iter().sum());
     Ok(())
 }

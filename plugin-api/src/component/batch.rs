@@ -17,23 +17,36 @@ const DESCRIPTOR: usize = 16;
 const BYTES: u8 = 1;
 const UTF8: u8 = 2;
 const I64: u8 = 3;
-/// There is no such column: every message lacks the field.
-const NONE: u8 = 255;
 
 const CONSTANT: u8 = 1;
 const ALL_PRESENT: u8 = 2;
 
+/// A column as each type reads it: as what it is not, all of its cells are missing.
 #[derive(Clone, Copy)]
 struct Column {
-    /// Its type, and its flags in the high byte: one comparison finds the common case.
-    kind: u16,
+    bytes: Cells,
+    text: Cells,
+    number: Cells,
+}
+
+/// All cells are read in one way, without a branch: a missing cell is empty or 0, so only of such a one is the presence
+/// looked at. In WebAssembly each branch, and each value that a loop holds, costs several times what it does elsewhere.
+#[derive(Clone, Copy)]
+struct Cells {
+    /// Of a row's number, which gives its cell: 0 where one stands for all.
+    mask: u32,
+    /// Null if all are present.
     presence: *const u8,
     offsets: *const u8,
     data: *const u8,
 }
 
-const ABSENT: Column =
-    Column { kind: NONE as u16, presence: ptr::null(), offsets: ptr::null(), data: ptr::null() };
+/// One missing cell, of whatever type.
+const NOTHING: *const u8 = [0; 8].as_ptr();
+const MISSING: Cells = Cells { mask: 0, presence: NOTHING, offsets: NOTHING, data: NOTHING };
+
+/// There is no such column: every message lacks the field.
+const ABSENT: Column = Column { bytes: MISSING, text: MISSING, number: MISSING };
 
 /// A batch that is being judged: its columns, by slot.
 pub(crate) struct Batch {
@@ -76,12 +89,24 @@ impl Batch {
                 let slot = usize::from(read_u16(at));
                 // A slot that was not asked for is one that a later minor added.
                 if let Some(place) = self.columns.get_mut(slot) {
-                    *place = Column {
-                        kind: read_u16(at.add(2)),
-                        presence: bytes.add(read_u32(at.add(4)) as usize),
-                        offsets: bytes.add(read_u32(at.add(8)) as usize),
-                        data: bytes.add(read_u32(at.add(12)) as usize),
+                    let flags = *at.add(3);
+                    let section = |field| bytes.add(read_u32(at.add(field)) as usize);
+                    let cells = Cells {
+                        mask: if flags & CONSTANT == 0 { u32::MAX } else { 0 },
+                        presence: if flags & (CONSTANT | ALL_PRESENT) == 0 {
+                            section(4)
+                        } else {
+                            ptr::null()
+                        },
+                        offsets: section(8),
+                        data: section(12),
                     };
+                    match *at.add(2) {
+                        BYTES => place.bytes = cells,
+                        UTF8 => (place.bytes, place.text) = (cells, cells),
+                        I64 => place.number = cells,
+                        _ => {}
+                    }
                 }
             }
         }
@@ -126,63 +151,55 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The place of this row's cell in a column of that type, if it has one there.
+    /// This row's cell in a column.
     #[inline(always)]
-    fn cell(&self, column: &Column, kind: u8) -> Option<usize> {
-        let row = self.index as usize;
-        if column.kind == u16::from(kind) | u16::from(ALL_PRESENT) << 8 {
-            return Some(row);
-        }
-        if column.kind & 0xff != u16::from(kind) {
-            return None;
-        }
-        if column.kind & u16::from(CONSTANT) << 8 != 0 {
-            return Some(0);
-        }
-        // SAFETY: without the two flags there is a presence bit for each row.
-        let bits = unsafe { *column.presence.add(row >> 3) };
-        (bits >> (row & 7) & 1 != 0).then_some(row)
+    fn cell(&self, column: &Cells) -> usize {
+        (self.index & column.mask) as usize
     }
 
-    /// The bytes of a cell of a column that has offsets.
-    ///
-    /// # Safety
-    /// The column is of text or bytes, and `cell` is present in it.
     #[inline(always)]
-    unsafe fn slice(column: &Column, cell: usize) -> &'a [u8] {
-        // SAFETY: a present cell of these types has two offsets, in range.
-        unsafe {
-            let start = read_u32(column.offsets.add(4 * cell)) as usize;
-            let end = read_u32(column.offsets.add(4 * cell + 4)) as usize;
+    fn is_present(&self, column: &Cells) -> bool {
+        let cell = self.cell(column);
+        // SAFETY: where there is a presence, it has a bit for each cell.
+        column.presence.is_null() || unsafe { *column.presence.add(cell >> 3) } >> (cell & 7) & 1 != 0
+    }
+
+    /// # Safety
+    /// The cells are bytes or text.
+    #[inline(always)]
+    unsafe fn slice(&self, column: &Cells) -> Option<&'a [u8]> {
+        // SAFETY: each cell of these types has two offsets, in range.
+        let bytes = unsafe {
+            let offsets = column.offsets.add(4 * self.cell(column));
+            let (start, end) = (read_u32(offsets) as usize, read_u32(offsets.add(4)) as usize);
             let bytes = column.data.add(start);
             // Or the option that it goes into would be looked at for each cell.
             std::hint::assert_unchecked(!bytes.is_null());
             std::slice::from_raw_parts(bytes, end - start)
-        }
+        };
+        if bytes.is_empty() { self.is_present(column).then_some(&[]) } else { Some(bytes) }
     }
 
     #[inline(always)]
     pub(crate) fn bytes(&self, place: Place) -> Option<&'a [u8]> {
-        let column = self.column(place);
-        let cell = self.cell(column, BYTES).or_else(|| self.cell(column, UTF8))?;
-        // SAFETY: the cell was just found in a column of one of these types.
-        Some(unsafe { Self::slice(column, cell) })
+        // SAFETY: they are.
+        unsafe { self.slice(&self.column(place).bytes) }
     }
 
     #[inline(always)]
     pub(crate) fn text(&self, place: Place) -> Option<&'a str> {
-        let column = self.column(place);
-        let cell = self.cell(column, UTF8)?;
-        // SAFETY: the cell was just found in a column of text, and cells of text are valid UTF-8.
-        Some(unsafe { std::str::from_utf8_unchecked(Self::slice(column, cell)) })
+        // SAFETY: cells of text are valid UTF-8.
+        unsafe { self.slice(&self.column(place).text).map(|bytes| std::str::from_utf8_unchecked(bytes)) }
     }
 
     #[inline(always)]
     pub(crate) fn number(&self, place: Place) -> Option<i64> {
-        let column = self.column(place);
-        let cell = self.cell(column, I64)?;
-        // SAFETY: a column of this type has eight bytes for each row; they may be unaligned.
-        Some(i64::from_le(unsafe { ptr::read_unaligned(column.data.add(8 * cell).cast()) }))
+        let column = &self.column(place).number;
+        // SAFETY: a column of this type has eight bytes for each cell; they may be unaligned.
+        match i64::from_le(unsafe { ptr::read_unaligned(column.data.add(8 * self.cell(column)).cast()) }) {
+            0 => self.is_present(column).then_some(0),
+            number => Some(number),
+        }
     }
 
     /// The payload, asked for.

@@ -22,6 +22,10 @@ static RESULT: Global<[u32; 3]> = Global::new([0; 3]);
 /// would be a call of the engine's.
 static ANSWER: Global<Vec<u8>> = Global::new(Vec::new());
 
+/// In each round of a loop the engine looks whether time is up. A loop of so few rounds is written out by the compiler where
+/// the filter is small enough for that to count.
+const AT_ONCE: usize = 4;
+
 const OK: u32 = 0;
 const ERR: u32 = 1;
 
@@ -91,12 +95,16 @@ impl<F: MessageFilter> Filter<F> {
             answer.resize(n, 0);
         }
         let declared = batch.declared(Ready::<F>::READS.len());
-        for (row, byte) in batch.rows(&declared).zip(&mut answer[..n]) {
-            let message = Message::new(row, Ready::<F>::READS, reads);
-            let (code, delay) = encode(filter.judge(&message));
-            *byte = code;
-            if code == 2 {
-                later::push(delay);
+        let (mut rows, codes) = (batch.rows(&declared).enumerate(), &mut answer[..n]);
+        'rows: loop {
+            for _ in 0..AT_ONCE {
+                let Some((nth, row)) = rows.next() else { break 'rows };
+                let message = Message::new(row, Ready::<F>::READS, reads);
+                let (code, delay) = encode(filter.judge(&message));
+                codes[nth] = code;
+                if code == 2 {
+                    later::push(delay);
+                }
             }
         }
         let len = n + later::write_at(n, answer);

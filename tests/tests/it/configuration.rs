@@ -94,6 +94,18 @@ fn an_extension_that_cannot_be_opened_is_no_fault_of_the_file() {
     assert_eq!(weir.get("/weir/v1/bindings").as_array().map(Vec::len), Some(1));
 }
 
+#[test]
+fn what_the_file_grants_is_shown_with_the_extension() {
+    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    for (grants, is_granted) in [("[]", false), ("[\"clock\"]", true)] {
+        let weir = Home::new().config(&format!("[extensions.\"{CLASS}\"]\ngrants = {grants}\n")).start();
+        assert_eq!(weir.register(CLASS, &late).status, 201);
+        let shown = text(&weir.command(&["extension", "show", CLASS]).stdout);
+        let has_clock = shown.lines().any(|line| line.starts_with("grants") && line.contains("clock"));
+        assert_eq!(has_clock, is_granted, "{shown}");
+    }
+}
+
 /// Every file below a folder, with what is in it.
 fn contents(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();

@@ -232,6 +232,29 @@ fn a_stock_consumer_reads_from_the_object_store_on_to_local_disk() {
     });
 }
 
+#[test]
+fn a_filter_judges_from_the_object_store_on_to_local_disk() {
+    let weir = home().set("offload.threshold-size=0B").set("offload.deletion-lag=0s").start();
+    let url = weir.service_url();
+    let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]) else { return };
+    for n in 0..250 {
+        producer.send(&json!({ "payload": n.to_string(), "properties": { "n": n.to_string() } }).to_string());
+    }
+    assert_eq!(producer.rest().len(), 250);
+    until_offloaded(&weir, TOPIC, &[true, true, false]);
+    until_only_objects_are_left(&weir, 2);
+    // Local disk begins at 200. In both places there are batches that pass whole, in part and not at all.
+    let wanted = json!({ "expression": "n BETWEEN 185 AND 214 OR n < 5 OR n > 248" });
+    weir.bind(TOPIC, "s", "weir.Sql92", &wanted, "withhold");
+    let said = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).unwrap().rest();
+    let payloads = said[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
+    assert_eq!(payloads.collect::<Vec<u64>>(), (0..5).chain(185..215).chain([249]).collect::<Vec<u64>>());
+    wait::until("the acknowledgements to arrive", || match weir.backlog("public/default/old", "s") {
+        0 => Ok(()),
+        backlog => Err(backlog),
+    });
+}
+
 /// Waits until local disk has dropped so many ledgers.
 fn until_only_objects_are_left(weir: &Weir, ledgers: usize) {
     wait::until("copies on disk to be dropped", || {

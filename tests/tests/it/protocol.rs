@@ -282,3 +282,24 @@ fn transactions_are_refused_in_the_answers_that_clients_wait_for() {
     assert_eq!(connection.read().kind, kind::SEND_ERROR);
     assert_eq!(connection.publish(1, 1, &message).kind, kind::SEND_RECEIPT);
 }
+
+#[test]
+fn a_replicated_subscription_is_refused_and_the_connection_goes_on() {
+    let weir = Home::new().start();
+    let mut connection = Connection::open(weir.pulsar);
+    let mut subscribe = |request, replicated| {
+        let body = Fields::new().bytes(1, TOPIC).bytes(2, "s").int(3, 0).int(4, 1);
+        connection.send(kind::SUBSCRIBE, body.int(5, request).int(14, replicated));
+        connection.read()
+    };
+    let refused = subscribe(7, 1);
+    assert_eq!(
+        (refused.kind, refused.body.int(1), refused.body.int(2)),
+        (kind::ERROR, Some(7), Some(error::NOT_ALLOWED))
+    );
+    assert!(refused.body.text(3).starts_with("geo-replication is not served"), "{refused:?}");
+    let stats = weir.call("GET", "/admin/v2/persistent/public/default/beside/stats", b"");
+    assert_eq!(stats.status, 404, "no topic is made for it: {stats}");
+    // Several stock clients always send the field, as false.
+    assert_eq!(subscribe(8, 0).kind, kind::SUCCESS);
+}

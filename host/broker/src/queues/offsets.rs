@@ -35,15 +35,20 @@ struct State {
 }
 
 impl Offsets {
-    /// Reads what was written. Blocks on the disk; needs a tokio runtime around it.
+    /// Reads what was written of queues, each given with its end. Blocks on the disk; needs a tokio runtime around it.
     pub(super) fn open(
         records: Records,
-        queues: impl Iterator<Item = TopicId>,
+        queues: impl Iterator<Item = (TopicId, u64)>,
     ) -> Result<Arc<Self>, BrokerError> {
         let mut state = State::default();
-        for id in queues {
-            let groups: HashMap<Arc<str>, u64> =
+        for (id, end) in queues {
+            let mut groups: HashMap<Arc<str>, u64> =
                 records.cursors(id)?.into_iter().map(|(group, cursor)| (group.into(), of(&cursor))).collect();
+            // Where appends do not wait for the disk, a crash may take messages that a group has had. Others get their offsets.
+            for (group, offset) in groups.iter_mut().filter(|(_, offset)| **offset > end) {
+                *offset = end;
+                records.put_cursor(id, group, &cursor(end))?;
+            }
             state.count += groups.len();
             state.offsets.insert(id, groups);
         }

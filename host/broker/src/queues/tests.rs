@@ -159,6 +159,11 @@ async fn a_groups_offset_survives_a_restart() {
         let queue = topic.queue(0).unwrap();
         let expected = (start > 0).then(|| 10 * (start - 1));
         assert_eq!(queues.offset("G", queue), expected);
+        assert_eq!(queues.offset("ahead", queue), expected.map(|_| 10), "of what a crash has taken");
+        if start == 0 {
+            queues.commit("ahead", queue, 15).unwrap();
+        }
+        queue.append(entries(10 * start..10 * start + 10)).await.unwrap();
         queues.commit("G", queue, 10 * start + 5).unwrap();
         queues.commit("G", queue, 10 * start).unwrap();
         assert_eq!(queues.offset("G", queue), Some(10 * start), "a smaller one is taken");

@@ -22,6 +22,7 @@ use super::{Rest, Rests, Subscription, SubscriptionType, cursor, holding, judgin
 use crate::budget::{Held, Turns};
 use crate::decoder::{EntryDecoder, Head, OpenedEntry, Piece};
 use crate::error::BrokerError;
+use crate::opened::Sharers;
 use crate::passing::Inbox;
 
 /// Entries that one read takes; more where filters reject nearly all.
@@ -55,6 +56,8 @@ pub(super) struct UnderWay {
     opened: Vec<(Position, Box<dyn OpenedEntry>)>,
     /// What judged last; `None` if nothing did.
     judged_by: Option<Arc<[FilterVersion]>>,
+    /// Tells the topic that something did.
+    sharers: Option<Sharers>,
 }
 
 /// Runs until the subscription stops.
@@ -310,6 +313,7 @@ async fn round(
         (tasks, positions, known)
     };
     under_way.judged_by = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
+    under_way.sharers = chain.is_some().then(|| subscription.topic.sharers.clone());
     let is_to_judge = |task: &Task| matches!(task.want, Want::Judge(_));
     let is_early = |task: &mut Task| early.contains_key(&task.entry.position) && is_to_judge(task);
     let Rests { of: mut rests, pause: until_rest } = rests;

@@ -19,9 +19,12 @@ use super::aside::Cause;
 use super::joining::Rest;
 use super::naming;
 use super::window::{Indexes, Judged, Parcel, Task, Wait, Want};
+use crate::courtesy::Courtesy;
 use crate::decisions::{OutcomeKind, Page};
 use crate::decoder::{DecodeError, EntryDecoder, OpenedEntry};
+use crate::opened::Opened;
 use crate::stats::FilterStats;
+use crate::topic::Core;
 use crate::viewing::{Offer, Seen, Whose};
 
 /// A call judges the messages of whole entries until they are so many: a thousand make the cost of a call
@@ -93,7 +96,7 @@ pub(crate) fn judge(
 ) -> Batch {
     let decoder = &*whose.topic.engine.decoder;
     let mut batch = Batch::of(Vec::with_capacity(tasks.len()));
-    let began = Instant::now();
+    let (began, courtesy) = (Instant::now(), Courtesy::default());
     // As many as there may be, if each has one message. Without a chain there are none.
     let capacity = chain.map_or(0, |_| tasks.len().min(JUDGE_MESSAGES));
     let mut chunk: Vec<(Task, Part)> = Vec::with_capacity(capacity);
@@ -101,10 +104,11 @@ pub(crate) fn judge(
     for mut task in tasks {
         let opened = task.opened.take();
         match (&task.want, chain) {
-            (Want::Judge(indexes), Some(chain)) => match Part::open(decoder, &task, opened, indexes) {
+            (Want::Judge(indexes), Some(chain)) => match Part::open(&whose.topic, &task, opened, indexes) {
                 Ok(part) => {
                     rows += part.opened.len();
                     bytes += part.opened.unpacked_bytes();
+                    courtesy.did(part.opened.unpacked_bytes());
                     chunk.push((task, part));
                 }
                 // Order does not matter between entries: each says what has become of itself.
@@ -201,7 +205,7 @@ pub(crate) fn wait(task: Task, wait: &Wait) -> Judged {
 
 /// An entry cut to the messages that are asked for.
 struct Part {
-    opened: Box<dyn OpenedEntry>,
+    opened: Opened,
     /// What is left of it, if that is not all.
     cut: Option<Bytes>,
     shape: Indexes,
@@ -221,23 +225,21 @@ impl Part {
     }
 
     fn open(
-        decoder: &dyn EntryDecoder,
+        topic: &Core,
         task: &Task,
         opened: Option<Box<dyn OpenedEntry>>,
         wanted: &Indexes,
     ) -> Result<Self, DecodeError> {
-        let opened = match opened.filter(|_| matches!(task.rest, Rest::None)) {
-            Some(opened) => opened,
-            None => task.rest.open(decoder, &task.entry.bytes)?,
+        let decoder = &*topic.engine.decoder;
+        let opened = match (&task.rest, opened) {
+            (Rest::None, Some(opened)) => Opened::Own(opened),
+            (Rest::None, None) => topic.open(&task.entry)?,
+            (rest, _) => Opened::Own(rest.open(decoder, &task.entry.bytes)?),
         };
         Self::cut(decoder, opened, wanted)
     }
 
-    fn cut(
-        decoder: &dyn EntryDecoder,
-        opened: Box<dyn OpenedEntry>,
-        wanted: &Indexes,
-    ) -> Result<Self, DecodeError> {
+    fn cut(decoder: &dyn EntryDecoder, opened: Opened, wanted: &Indexes) -> Result<Self, DecodeError> {
         let Indexes::These(these) = wanted else {
             return Ok(Self { opened, cut: None, shape: Indexes::All });
         };
@@ -249,14 +251,14 @@ impl Part {
             return Err(DecodeError(format!("it has {} messages, none of {these:?}", opened.len())));
         }
         let bytes = opened.keep(&keep)?;
-        let opened = decoder.open(&bytes)?;
+        let opened = Opened::Own(decoder.open(&bytes)?);
         let these = these.iter().copied().filter(|index| (*index as usize) < keep.len());
         Ok(Self { opened, cut: Some(bytes), shape: Indexes::These(these.collect()) })
     }
 }
 
 /// Bytes that were lent, for longer.
-pub(super) fn kept(lent: &Bytes) -> Bytes {
+pub(crate) fn kept(lent: &Bytes) -> Bytes {
     let mut bytes = lent.clone();
     detach(&mut bytes);
     bytes
@@ -283,7 +285,7 @@ fn cut(
 ) -> Parcel {
     let shape = shape.unwrap_or(accepted);
     let opened = decoder.open(&entry.bytes);
-    let part = opened.and_then(|opened| Part::cut(decoder, opened, shape));
+    let part = opened.and_then(|opened| Part::cut(decoder, Opened::Own(opened), shape));
     let whole = part.map(|part| Parcel {
         messages: count(part.opened.len()),
         bytes: part.bytes(entry),
@@ -401,7 +403,7 @@ impl Batch {
         let mut page = Page::new(chain.versions());
         said.by.resize(said.outcomes.len(), 0);
         let (mut outcomes, mut by) = (&said.outcomes[..], &said.by[..]);
-        let mut is_through = true;
+        let (mut is_through, courtesy) = (true, Courtesy::default());
         for (task, part) in chunk {
             let length = part.opened.len();
             if outcomes.len() < length {
@@ -419,6 +421,7 @@ impl Batch {
             of_entry.iter().zip(by_entry).for_each(|(outcome, by)| page.outcome(outcome, *by));
             naming::name(topic, chain.subscription(), &task, &part.shape, of_entry);
             self.judged_entry(task, &part, of_entry, by_entry, chain);
+            courtesy.did(part.opened.unpacked_bytes());
         }
         if !page.is_empty() {
             self.pages.push(page);

@@ -490,3 +490,14 @@ async fn what_one_consumer_had_does_not_come_twice_to_the_next() {
         assert_eq!(stats.consumers[0].msg_out_counter, 2, "{kind:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledgement_up_to_the_last_ledger_there_can_be_takes_nothing_that_comes_later() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
+    let ack = Ack { position: Position { ledger: u64::MAX, entry: 0 }, unacked: None, batch_size: None };
+    client.consumer.acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
+    publish(&topic, [single("later")]).await;
+    assert_eq!(client.read(1).await, ["later"]);
+}

@@ -77,6 +77,86 @@ async fn fifty_thousand_rejected_messages_hold_nothing_back() {
     assert_eq!(*rig.judged.0.lock(), ["new"]);
 }
 
+/// Case B11.
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_messages_hold_back_no_type_of_subscription_and_no_sibling() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    publish(&topic, (0..50_000).map(|i| single(&format!("no{i}")))).await;
+    let last = publish(&topic, [single("yes")]).await[0];
+    let cases = || {
+        ALL_KINDS
+            .iter()
+            .flat_map(|kind| [1, 1000].map(|permits| (format!("{kind:?}-{permits}"), *kind, permits)))
+    };
+    let named = |name: &str, kind| ConsumerOptions { subscription: name.to_owned(), ..options(kind) };
+    let mut sibling = Client::new(&topic, SubscriptionType::Exclusive, 50_001).await;
+    for (name, kind, permits) in cases() {
+        let words = binding("t", "test.Words", OnFailure::Withhold);
+        rig.broker.put_binding(Binding { subscription: Some(name.clone()), ..words }).await.unwrap();
+        let mut client = Client::with(&topic, named(&name, kind), permits).await;
+        assert_eq!(client.read(1).await, ["yes"], "{name}");
+        assert_eq!(client.consumer.mark_delete(), Some(last), "{name}");
+        let stats = topic.stats().await.unwrap().subscriptions.remove(&name).unwrap();
+        let FilterStats { processed, accepted, rejected, .. } = stats.filter;
+        assert_eq!((stats.msg_backlog, processed, accepted, rejected), (0, 50_001, 1, 50_000), "{name}");
+    }
+    assert_eq!(sibling.read(50_001).await[49_999..], ["no49999", "yes"]);
+    assert_eq!(until(&topic, |stats| stats.msg_backlog == 0).await.filter, FilterStats::default());
+    drop((sibling, topic));
+
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    publish(&topic, [single("new")]).await;
+    for (name, kind, permits) in cases() {
+        let mut client = Client::with(&topic, named(&name, kind), permits).await;
+        assert_eq!(client.read(1).await, ["new"], "{name}");
+    }
+    assert_eq!(rig.judged.0.lock().len(), cases().count(), "only the new one is judged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_opened_once_for_all_subscriptions_of_its_topic() {
+    let rig = Rig::new().await;
+    for name in ["t", "u"] {
+        let topic = rig.topic(name).await;
+        let of_all = Binding { subscription: None, ..binding(name, "test.Words", OnFailure::Withhold) };
+        rig.broker.put_binding(of_all).await.unwrap();
+        publish(&topic, [single("first")]).await;
+        let mut clients = Vec::new();
+        for subscription in ["a", "b", "c"].map(str::to_owned) {
+            let options = ConsumerOptions { subscription, ..options(SubscriptionType::Exclusive) };
+            let mut client = Client::with(&topic, options, 100).await;
+            assert_eq!(client.read(1).await, ["first"]);
+            clients.push(client);
+        }
+        let before = rig.open.times();
+        publish(&topic, [batch(&["no", name]), batch(&["last", "no"])]).await;
+        for client in &mut clients {
+            assert_eq!(client.read(2).await, [name, "last"]);
+        }
+        assert_eq!((rig.open.times() - before, rig.judged.times(name)), (2, 3));
+    }
+}
+
+/// Nothing is accepted, so no acknowledgement has the cursor written.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_over_rejected_messages_goes_on_where_it_was_after_a_restart() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let scanned = publish(&topic, (0..2_000).map(|i| single(&format!("no{i}")))).await.pop();
+    let client = Client::new(&topic, SubscriptionType::Exclusive, 1).await;
+    let written = || topic.core().engine.records.cursors(topic.core().id).unwrap();
+    until(&topic, |_| written().iter().any(|(_, cursor)| cursor.mark_delete == scanned)).await;
+    drop((client, topic));
+
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    publish(&topic, [single("no more"), single("yes")]).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1).await;
+    assert_eq!(client.read(1).await, ["yes"]);
+    assert_eq!(*rig.judged.0.lock(), ["no more", "yes"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn few_entries_are_open_at_a_time_when_they_unpack_to_much() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;

@@ -208,3 +208,34 @@ async fn an_object_that_is_not_good_is_written_again_before_the_copy_on_disk_goe
     let local: Vec<_> = ledgers.iter().map(|one| one.offloaded.map(|one| one.local)).collect();
     assert_eq!(local, [Some(Local::Gone), Some(Local::Gone), None]);
 }
+
+/// Sets a topic's policy and does what is due by it; gives what is left on disk of each ledger that is offloaded.
+async fn offload_by(rig: &Rig, topic: &std::sync::Arc<Topic>, to: OffloadPolicy) -> Vec<Option<Local>> {
+    let of = PolicyOf::Topic(topic.name().clone());
+    rig.broker.change_offload_policy(of, move |policy| *policy = to).await.unwrap();
+    topic.offload_by_itself().await.unwrap();
+    let ledgers = topic.core().log.ledgers(topic.core().id).unwrap();
+    ledgers.iter().map(|one| one.offloaded.map(|one| one.local)).collect()
+}
+
+/// That both happen when their time is over is shown from outside, in `offload/policies.rs`.
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_offloaded_or_dropped_before_its_time() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    three_ledgers(&topic).await;
+    for (seconds, lag, closed) in [
+        (3600, 3_600_000, None),
+        (0, 3_600_000, Some(Local::Kept)),
+        (0, -1, Some(Local::Kept)),
+        (0, 0, Some(Local::Gone)),
+    ] {
+        let policy = OffloadPolicy {
+            threshold_seconds: Some(seconds),
+            deletion_lag_millis: Some(lag),
+            ..OffloadPolicy::default()
+        };
+        assert_eq!(offload_by(&rig, &topic, policy).await, [closed, closed, None], "{policy:?}");
+    }
+}

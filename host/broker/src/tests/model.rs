@@ -23,6 +23,8 @@ enum Step {
     Acknowledge { which: usize, unacked: u8 },
     /// One of the copies that were read before everything was asked for again, or the client went; in the same way.
     AcknowledgeLate { which: usize, unacked: u8 },
+    /// One of the entries read, cumulatively.
+    AcknowledgeUpTo { which: usize },
     /// Everything again.
     Redeliver,
     /// The client goes and comes again.
@@ -44,6 +46,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         4 => (1_usize..5).prop_map(Step::Read),
         6 => acknowledge,
         2 => late,
+        3 => any::<usize>().prop_map(|which| Step::AcknowledgeUpTo { which }),
         1 => Just(Step::Redeliver),
         1 => Just(Step::Reconnect),
         1 => Just(Step::Restart),
@@ -75,6 +78,10 @@ struct World {
     again: BTreeSet<Position>,
     /// Of each message that was delivered, how many more times it may be.
     more: BTreeMap<String, usize>,
+    /// What was acknowledged cumulatively last: no later one covers what is left up to here.
+    up_to: Option<Position>,
+    /// The last delivery of each entry behind that, in the order in which they came.
+    arrived: Vec<(Position, Vec<String>)>,
 }
 
 impl World {
@@ -98,6 +105,8 @@ impl World {
             sent_before: None,
             again: BTreeSet::new(),
             more: BTreeMap::new(),
+            up_to: None,
+            arrived: Vec::new(),
         }
     }
 
@@ -141,6 +150,10 @@ impl World {
                 }
             }
         }
+        if Some(delivery.position) > self.up_to {
+            self.arrived.retain(|(position, _)| *position != delivery.position);
+            self.arrived.push((delivery.position, had.0.clone()));
+        }
         self.out.insert(delivery.position, had);
     }
 
@@ -170,6 +183,45 @@ impl World {
             }
         }
         self.client.ack(position, (!unacked.is_empty()).then_some(unacked)).await;
+    }
+
+    async fn acknowledge_up_to(&mut self, which: usize) {
+        let is_open = |nth: &usize| {
+            let (position, texts) = &self.arrived[*nth];
+            self.out.contains_key(position) && texts.iter().any(|text| self.owed.contains(text))
+        };
+        let open: Vec<usize> = (0..self.arrived.len()).filter(is_open).collect();
+        if open.is_empty() {
+            return;
+        }
+        let nth = open[which % open.len()];
+        let ack = [Ack { position: self.arrived[nth].0, unacked: None, batch_size: None }];
+        // Where consumers share, it says nothing.
+        if matches!(self.kind, SubscriptionType::Exclusive | SubscriptionType::Failover) {
+            self.cover(nth).await;
+        }
+        self.client.consumer.acknowledge(AckKind::Cumulative, &ack).await.unwrap();
+    }
+
+    /// The `nth` that arrived is done, with what lies before it and came before it. All else is owed as it was.
+    async fn cover(&mut self, nth: usize) {
+        let named = self.arrived[nth].0;
+        self.may_be_doubted(named, &[]);
+        self.up_to = Some(named);
+        for (came, (position, texts)) in std::mem::take(&mut self.arrived).into_iter().enumerate() {
+            if position > named {
+                self.arrived.push((position, texts));
+            } else if came <= nth {
+                self.owed.retain(|text| !texts.contains(text));
+                if self.out.remove(&position).is_none() {
+                    // It is an earlier copy that is covered, and none is acknowledged twice.
+                    self.earlier.retain(|(other, _)| *other != position);
+                }
+            } else if self.again.contains(&position) && self.out.contains_key(&position) {
+                // One copy may have come before and one after, so that either would be right.
+                self.acknowledge(position, 0).await;
+            }
+        }
     }
 
     async fn step(&mut self, step: Step, filtered: bool) {
@@ -206,6 +258,7 @@ impl World {
                     self.client.ack(position, Some(unacked)).await;
                 }
             }
+            Step::AcknowledgeUpTo { which } => self.acknowledge_up_to(which).await,
             Step::Redeliver => {
                 self.client.consumer.redeliver(None);
                 self.come_again();
@@ -241,7 +294,22 @@ impl World {
         }
         let (out, earlier) = (BTreeMap::new(), Vec::new());
         let sent_before = *topic.core().last.borrow();
-        Self { rig, topic, client, kind, named, owed, out, earlier, unsure, sent_before, again, more }
+        Self {
+            rig,
+            topic,
+            client,
+            kind,
+            named,
+            owed,
+            out,
+            earlier,
+            unsure,
+            sent_before,
+            again,
+            more,
+            up_to: None,
+            arrived: Vec::new(),
+        }
     }
 
     /// Everything that is owed comes, and then nothing is left.
@@ -298,19 +366,12 @@ async fn play(kind: SubscriptionType, filtered: bool, steps: Vec<Step>) {
     world.finish().await;
 }
 
-const KINDS: &[SubscriptionType] = &[
-    SubscriptionType::Exclusive,
-    SubscriptionType::Failover,
-    SubscriptionType::Shared,
-    SubscriptionType::KeyShared,
-];
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
     fn nothing_is_lost_and_nothing_comes_twice(
-        kind in prop::sample::select(KINDS),
+        kind in prop::sample::select(ALL_KINDS),
         filtered in prop_oneof![3 => Just(true), 1 => Just(false)],
         steps in steps(),
     ) {

@@ -40,6 +40,13 @@ const PAUSE: Duration = Duration::from_millis(PAUSE_MILLIS as u64);
 /// Where ledgers are offloaded to, beside the store's files.
 pub(super) const OBJECTS: &str = "objects";
 
+pub(super) const ALL_KINDS: &[SubscriptionType] = &[
+    SubscriptionType::Exclusive,
+    SubscriptionType::Failover,
+    SubscriptionType::Shared,
+    SubscriptionType::KeyShared,
+];
+
 pub(super) fn single(text: &str) -> Bytes {
     encode(b'S', 0, &[text])
 }
@@ -83,18 +90,23 @@ pub(super) fn shown(delivery: &Delivery) -> (Vec<String>, Vec<u32>) {
     all.filter(|(index, _)| is_shown(index)).map(|(index, text)| (text, index)).unzip()
 }
 
-/// How many entries are open at one time: now, and at most so far.
+/// How many entries are open at one time: now, and at most so far; and how often one was opened.
 #[derive(Default)]
-pub(super) struct OpenNow(Mutex<(usize, usize)>);
+pub(super) struct OpenNow(Mutex<(usize, usize, usize)>);
 
 impl OpenNow {
     pub(super) fn most(&self) -> usize {
         self.0.lock().1
     }
 
+    pub(super) fn times(&self) -> usize {
+        self.0.lock().2
+    }
+
     fn opened(&self) {
         let mut open = self.0.lock();
         open.0 += 1;
+        open.2 += 1;
         open.1 = open.1.max(open.0);
     }
 }

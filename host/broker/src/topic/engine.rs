@@ -19,6 +19,7 @@ use crate::decoder::{EntryDecoder, Sequence};
 use crate::error::BrokerError;
 use crate::inspection::Inspections;
 use crate::offload::Offloads;
+use crate::opened::{OpenBatches, Sharers};
 use crate::pace::Pace;
 use crate::passing::{Passing, Room};
 use crate::policies::TopicPolicies;
@@ -44,6 +45,7 @@ pub(crate) struct Engine {
     pub(crate) schemas: Schemas,
     /// What may be in memory on its way to consumers.
     pub(crate) budget: Arc<Budget>,
+    pub(crate) open_batches: OpenBatches,
     /// What filters decided lately.
     pub(crate) decisions: Decisions,
     /// What people have judged, for nobody.
@@ -80,6 +82,7 @@ pub(crate) struct Core {
     pub(crate) last: watch::Sender<Option<Position>>,
     /// Whether it has ended, and why.
     pub(crate) end: watch::Sender<End>,
+    pub(crate) sharers: Sharers,
     /// What its producers have sent.
     pub(crate) sequences: Sequences,
     pub(super) entries_in: AtomicU64,

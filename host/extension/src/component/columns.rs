@@ -106,7 +106,8 @@ impl Columns {
         let mut descriptor = HEADER;
         for (column, place) in self.columns.iter_mut().zip(mapping.columns()) {
             let Some(place) = place else { continue };
-            let mut room = Some(column.room(rows.len())).filter(|room| at + room <= MAX_BATCH);
+            let mut room =
+                Some(column.room(messages.column(place), rows.len())).filter(|room| at + room <= MAX_BATCH);
             let described = loop {
                 // What was foreseen was too little, or too much: what it takes, then.
                 let room = room.take().unwrap_or_else(|| column.need(messages, rows, place));
@@ -152,9 +153,13 @@ fn too_large(n: usize) -> Broke {
 }
 
 impl Column {
-    /// What a column of `n` cells is foreseen to take.
-    fn room(&self, n: usize) -> usize {
-        room(n, n.saturating_mul(self.foreseen.max(8)))
+    /// What a column of `n` cells is foreseen to take. What it does not take is cleared in vain.
+    fn room(&self, cells: &Cells<'_>, n: usize) -> usize {
+        match cells {
+            Cells::Texts(texts) if texts.ends().len() == n => room(n, texts.data().len()),
+            Cells::Numbers(_) => presence_len(n) + 8 * n,
+            Cells::Texts(_) | Cells::Slots(_) => room(n, n.saturating_mul(self.foreseen.max(8))),
+        }
     }
 
     /// What it takes.

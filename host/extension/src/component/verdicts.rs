@@ -18,7 +18,7 @@ pub(super) fn read(answer: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> Resu
     }
     if most <= 1 && delays.is_empty() {
         // Nearly all answers are yes or no, and among these two no branch is mispredicted.
-        let yes_or_no = |code: &u8| if *code == 0 { Verdict::Accept } else { Verdict::Reject };
+        let yes_or_no = |code: &u8| if code & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(codes.iter().map(yes_or_no));
         return Ok(());
     }

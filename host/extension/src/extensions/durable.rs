@@ -258,7 +258,7 @@ impl Store {
     fn write<T: Serialize>(&self, path: &Path, value: &T) -> io::Result<()> {
         let folder = path.parent().unwrap_or(&self.folder);
         let mut file = NamedTempFile::with_suffix_in(".tmp", folder)?;
-        serde_json::to_writer_pretty(&mut file, &Formatted { format: FORMAT, value })?;
+        file.write_all(&serde_json::to_vec_pretty(&Formatted { format: FORMAT, value })?)?;
         file.as_file().sync_all()?;
         file.persist(path).map_err(|error| error.error)?;
         sync_folder(folder)

@@ -7,8 +7,10 @@
 mod commit;
 mod file;
 
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
@@ -189,12 +191,19 @@ impl Extensions {
             return Ok(registered);
         }
         let held = expected.as_ref().and_then(|class| self.held(&arrival.key(class), &checksums.sha256));
-        let version = match held {
-            Some(version) => version,
-            None => {
-                let opened = door.open(bytes, checksums, form, origin, expected.as_ref());
-                Arc::new(opened.map_err(failed)?)
-            }
+        // What another group has registered, and is open, is on disk.
+        let (version, staged) = match held {
+            Some(version) => (version, None),
+            None => thread::scope(|scope| {
+                // The disk takes about as long as opening what is compiled already.
+                let stage = || door.store.stage(&checksums.sha256, bytes);
+                let staging = thread::Builder::new().spawn_scoped(scope, stage);
+                let version = door.open(bytes, checksums, form, origin, expected.as_ref())?;
+                let staged =
+                    staging.and_then(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+                Ok((Arc::new(version), Some(staged.map_err(RegisterError::Store)?)))
+            })
+            .map_err(failed)?,
         };
         drop(permit);
         let class = version.description().class.clone();
@@ -204,7 +213,7 @@ impl Extensions {
             let (declared, found) = (declared.clone(), class);
             return Err(failed(RegisterError::OtherClass { declared, found }));
         }
-        self.commit(door, arrival, form, &version).map_err(|error| Failure {
+        self.commit(door, arrival, form, &version, staged).map_err(|error| Failure {
             class: Some(class),
             sha256: None,
             error,

@@ -26,18 +26,6 @@ pub(crate) struct Texts {
     /// A little-endian u32 each. A missing one is as an empty one.
     ends: Vec<[u8; 4]>,
     absent: Absent,
-    width: Width,
-}
-
-/// What most texts of a column have: so many bytes, to twice as many. They are copied as their first and their last
-/// ones, without a call and without looking for the way to do it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Width {
-    One,
-    Two,
-    Four,
-    #[default]
-    Eight,
 }
 
 /// Numbers, as little-endian i64. A missing one is 0.
@@ -64,6 +52,7 @@ pub(super) struct Full;
 
 impl<'a> Column<'a> {
     /// No cells, for another batch: keeps the memory.
+    #[inline(always)]
     pub(super) fn recycle<'b>(self) -> Column<'b> {
         match self {
             Self::Slots(mut slots) => {
@@ -151,12 +140,39 @@ impl<'a> Column<'a> {
 /// What a property says that is to be a number: digits, with a sign if need be.
 #[inline(always)]
 pub(super) fn whole_number(text: &str) -> Option<i64> {
-    match text.as_bytes() {
-        // Nearly all numbers that one filters by have one digit or two.
-        [a @ b'0'..=b'9'] => Some(i64::from(a - b'0')),
-        [a @ b'0'..=b'9', b @ b'0'..=b'9'] => Some(i64::from(a - b'0') * 10 + i64::from(b - b'0')),
-        _ => text.parse().ok(),
+    small_number(text).or_else(|| text.parse().ok())
+}
+
+/// Nearly all numbers that one filters by have one digit or two.
+#[inline(always)]
+pub(super) fn small_number(text: &str) -> Option<i64> {
+    let digit = |byte: u8| Some(u64::from(byte).wrapping_sub(b'0'.into())).filter(|digit| *digit < 10);
+    let number = match *text.as_bytes() {
+        [a] => digit(a)?,
+        [a, b] => digit(a)? * 10 + digit(b)?,
+        _ => return None,
+    };
+    Some(number.cast_signed())
+}
+
+/// Appends the cells of up to `n` items, as long as each has one.
+#[inline(always)]
+pub(super) fn extend_while<T, C: Copy>(
+    cells: &mut Vec<C>,
+    n: usize,
+    blank: C,
+    items: impl Iterator<Item = T>,
+    mut cell: impl FnMut(T) -> Option<C>,
+) {
+    let mut length = cells.len();
+    // Pushing would look for room each time.
+    cells.resize(length + n, blank);
+    for (to, item) in cells[length..].iter_mut().zip(items) {
+        let Some(cell) = cell(item) else { break };
+        *to = cell;
+        length += 1;
     }
+    cells.truncate(length);
 }
 
 #[inline(always)]
@@ -219,18 +235,36 @@ impl Texts {
         self.ends.push(end(self.used));
     }
 
-    /// What is foreseen of the next texts.
-    pub(super) fn width(&self) -> Width {
-        self.width
+    /// Appends the texts of up to `n` items, as long as each has one of this `length`, which is N to 2 N, and there is room.
+    /// Where each goes does not hang on those before it, so the processor works on many at once.
+    #[inline(always)]
+    pub(super) fn extend_alike<'t, T, const N: usize>(
+        &mut self,
+        (n, length): (usize, usize),
+        items: impl Iterator<Item = T>,
+        text: impl Fn(T) -> Option<&'t str>,
+    ) {
+        let room = &mut self.data[self.used..];
+        let (most, mut done) = (room.len().min(n * length), 0);
+        for (to, item) in room[..most].chunks_exact_mut(length).zip(items) {
+            let Some(text) = text(item).filter(|text| text.len() == length) else { break };
+            copy_ends::<N>(to, text.as_bytes());
+            done += 1;
+        }
+        let (mut at, step) = (self.used as u32, length as u32);
+        self.ends.extend((0..done).map(move |_| {
+            at += step;
+            at.to_le_bytes()
+        }));
+        self.used += done * length;
     }
 
-    /// Appends `n` texts: one for each item, and missing ones where there are fewer. N is the
-    /// [`width`](Self::width); texts of others are taken too.
+    /// Appends `n` texts: one for each item, and missing ones where there are fewer.
     ///
     /// # Errors
     /// When there is no room for them: after [`make_room`](Self::make_room) they are to be given again.
     #[inline(always)]
-    pub(super) fn extend<'t, T, const N: usize>(
+    pub(super) fn extend<'t, T>(
         &mut self,
         n: usize,
         items: impl Iterator<Item = T>,
@@ -249,11 +283,7 @@ impl Texts {
                         absent.truncate(first);
                         return Err(Full);
                     };
-                    if (N..=2 * N).contains(&text.len()) {
-                        copy_ends::<N>(to, text.as_bytes());
-                    } else {
-                        copy(to, text.as_bytes());
-                    }
+                    copy(to, text.as_bytes());
                     at += text.len();
                 }
                 None => absent.add(first + done),
@@ -270,19 +300,6 @@ impl Texts {
     /// Makes room for more texts.
     pub(super) fn make_room(&mut self) {
         self.grow(LEAST);
-    }
-
-    /// Foresees of the next texts what the last one has.
-    #[inline]
-    pub(super) fn foresee(&mut self) {
-        if let Some(last) = self.get(self.ends.len().saturating_sub(1)) {
-            self.width = match last.len() {
-                0..=2 => Width::One,
-                3..=4 => Width::Two,
-                5..=8 => Width::Four,
-                _ => Width::Eight,
-            };
-        }
     }
 
     /// Grows by doubling, and by so much at least.
@@ -327,6 +344,17 @@ impl Numbers {
         while self.data.len() < n {
             self.push(None);
         }
+    }
+
+    /// Appends the numbers of up to `n` items, as long as each has a small one.
+    #[inline(always)]
+    pub(super) fn extend_alike<'t, T>(
+        &mut self,
+        n: usize,
+        items: impl Iterator<Item = T>,
+        text: impl Fn(T) -> Option<&'t str>,
+    ) {
+        extend_while(&mut self.data, n, [0; 8], items, |item| Some(small_number(text(item)?)?.to_le_bytes()));
     }
 
     /// Appends `n` numbers: one for each item, and missing ones where there are fewer.
@@ -418,12 +446,7 @@ pub(crate) fn copy(to: &mut [u8], from: &[u8]) {
 /// Copies N to 2 N bytes as the first and the last N of them.
 #[inline(always)]
 fn copy_ends<const N: usize>(to: &mut [u8], from: &[u8]) {
-    if let (Some(head), Some(tail)) = (from.first_chunk::<N>(), from.last_chunk::<N>()) {
-        if let Some(to) = to.first_chunk_mut::<N>() {
-            *to = *head;
-        }
-        if let Some(to) = to.last_chunk_mut::<N>() {
-            *to = *tail;
-        }
-    }
+    let last = to.len() - N;
+    to[..N].copy_from_slice(&from[..N]);
+    to[last..][..N].copy_from_slice(&from[last..][..N]);
 }

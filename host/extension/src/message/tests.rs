@@ -134,6 +134,40 @@ fn a_column_is_filled_from_lists_in_any_order() {
 }
 
 #[test]
+fn messages_that_are_alike_may_end_anywhere() {
+    const DIGITS: &str = "123456789012345678";
+    let fields: Arc<[Field]> = [Field::Property("amount".into()), Field::Number("amount".into())].into();
+    let others =
+        [vec![], vec![("amount", "")], vec![("amount", "-7")], vec![("amoumt", "1"), ("amount", "x")]];
+    for new in FORMS {
+        let mut messages = new(fields.clone());
+        for (length, other) in
+            (1..DIGITS.len()).flat_map(|length| others.iter().map(move |other| (length, other)))
+        {
+            for at in [0, 1, 9, BLOCK - 1, BLOCK, 999] {
+                let mut lists: Vec<_> =
+                    (0..1000).map(|n| vec![("amount", &DIGITS[..length + n / 700])]).collect();
+                lists[at].clone_from(other);
+                messages = messages.recycle();
+                messages.append(lists.len());
+                messages.fill_properties(0, lists.iter().map(Vec::as_slice));
+                for (row, list) in (0..).zip(&lists) {
+                    let text = list.last().map(|(_, text)| *text);
+                    let expected =
+                        [text.map(Cell::Text), text.and_then(|text| text.parse().ok()).map(Cell::Number)];
+                    let found = [messages.cell(row, 0), messages.cell(row, 1)];
+                    assert_eq!(
+                        found,
+                        expected.map(|cell| cell.unwrap_or(Cell::Missing)),
+                        "{length} {at} {row}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn a_column_is_filled_by_looking_names_up() {
     let fields: Arc<[Field]> = [Field::Property("a".into()), Field::Number("b".into())].into();
     let get = |text: &'static str, name: &str| {

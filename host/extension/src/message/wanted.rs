@@ -5,14 +5,19 @@ use std::sync::Arc;
 
 use weir_plugin_api::native::Slot;
 
-use super::column::{Column, Full, Numbers, Texts, Width, number_slot};
+use super::column::{Column, Full, Numbers, Texts, extend_while, number_slot, small_number};
 use super::{Field, Properties};
+
+/// From so many messages on it is worth to try whether they are alike.
+const MANY: usize = 8;
 
 /// Where an offered value goes. Kept over the batches of a worker.
 pub(super) struct Wanted {
     pub(super) properties: Vec<WantedProperty>,
     /// The column of each of [`Field::NAMED`].
     pub(super) named: [Option<u16>; Field::NAMED.len()],
+    /// The columns that have a cell for each row from the start: all but those of properties of messages.
+    pub(super) whole: Vec<u16>,
     /// Something else is wanted of messages than their properties and what an offer holds.
     pub(super) reads_more: bool,
     /// The columns of properties that are not the message's own.
@@ -36,10 +41,10 @@ pub(super) struct WantedProperty {
 
 impl Wanted {
     pub(super) fn new(fields: &[Field]) -> Self {
-        let (properties, others) = (Vec::new(), Vec::new());
+        let (properties, whole, others) = (Vec::new(), Vec::new(), Vec::new());
         let of_offer = fields.iter().any(Field::is_in_offer);
         let named = [None; Field::NAMED.len()];
-        let mut wanted = Self { properties, named, reads_more: false, others, of_offer, lengths: 0 };
+        let mut wanted = Self { properties, named, whole, reads_more: false, others, of_offer, lengths: 0 };
         for (column, field) in fields.iter().enumerate() {
             let first = fields.iter().position(|other| other == field) == Some(column);
             let column = u16::try_from(column).expect("a batch has at most MAX_FIELDS columns");
@@ -58,16 +63,12 @@ impl Wanted {
                 _ => {}
             }
         }
+        let others = wanted.others.iter().map(|(_, column)| column);
+        wanted.whole = wanted.named.iter().flatten().chain(others).copied().collect();
         wanted
     }
 
-    /// The columns that have a cell for each row from the start: all but those of properties of messages.
-    pub(super) fn whole(&self) -> impl Iterator<Item = u16> {
-        let others = self.others.iter().map(|(_, column)| *column);
-        self.named.iter().flatten().copied().chain(others)
-    }
-
-    /// The one of them that a field has, if it is read.
+    /// The column that a field has which is no property of messages, if it is read.
     pub(super) fn column(&self, field: &Field) -> Option<u16> {
         match field.place() {
             Some(place) => self.named[place],
@@ -114,9 +115,19 @@ impl WantedProperty {
     fn fill_by<'a, const N: usize, P: Properties<'a>>(
         &mut self,
         column: &mut Column<'a>,
-        n: usize,
-        lists: impl Iterator<Item = P> + Clone,
+        mut n: usize,
+        mut lists: impl Iterator<Item = P> + Clone,
     ) {
+        if n >= MANY {
+            let before = column.len();
+            self.fill_alike::<N, P>(column, n, lists.clone());
+            let filled = column.len() - before;
+            if filled == n {
+                return;
+            }
+            lists.by_ref().take(filled).for_each(drop);
+            n -= filled;
+        }
         match column {
             Column::Slots(slots) if self.as_number => self.fill_slots::<N, P>(slots, n, lists, number_slot),
             Column::Slots(slots) => {
@@ -124,21 +135,42 @@ impl WantedProperty {
                 self.fill_slots::<N, P>(slots, n, lists, |value| Slot::text(value));
             }
             Column::Texts(texts) => {
-                loop {
-                    let filled = match texts.width() {
-                        Width::One => self.fill_texts::<N, 1, P>(texts, n, lists.clone()),
-                        Width::Two => self.fill_texts::<N, 2, P>(texts, n, lists.clone()),
-                        Width::Four => self.fill_texts::<N, 4, P>(texts, n, lists.clone()),
-                        Width::Eight => self.fill_texts::<N, 8, P>(texts, n, lists.clone()),
-                    };
-                    match filled {
-                        Ok(()) => break,
-                        Err(Full) => texts.make_room(),
-                    }
+                while let Err(Full) = self.fill_texts::<N, P>(texts, n, lists.clone()) {
+                    texts.make_room();
                 }
-                texts.foresee();
             }
             Column::Numbers(numbers) => self.fill_numbers::<N, P>(numbers, n, lists),
+        }
+    }
+
+    /// Appends cells as long as messages are alike, as those of one producer mostly are: the property lies in the same place,
+    /// and is as long. Such a loop calls nothing, and takes two thirds of the time.
+    #[inline(never)]
+    fn fill_alike<'a, const N: usize, P: Properties<'a>>(
+        &self,
+        column: &mut Column<'a>,
+        n: usize,
+        lists: impl Iterator<Item = P> + Clone,
+    ) {
+        let (is_called, place) = (self.comparer::<N>(), self.place);
+        let value = move |list: P| is_called(list.name(place)?).then(|| list.value(place));
+        match column {
+            Column::Slots(slots) if self.as_number => {
+                extend_while(slots, n, Slot::MISSING, lists, |list| {
+                    Some(Slot::number(small_number(value(list)?)?))
+                });
+            }
+            Column::Slots(slots) => {
+                extend_while(slots, n, Slot::MISSING, lists, |list| Some(Slot::text(value(list)?)));
+            }
+            Column::Texts(texts) => match lists.clone().next().and_then(&value).map(str::len) {
+                Some(length @ 1) => texts.extend_alike::<_, 1>((n, length), lists, value),
+                Some(length @ 2..=3) => texts.extend_alike::<_, 2>((n, length), lists, value),
+                Some(length @ 4..=7) => texts.extend_alike::<_, 4>((n, length), lists, value),
+                Some(length @ 8..=16) => texts.extend_alike::<_, 8>((n, length), lists, value),
+                _ => {}
+            },
+            Column::Numbers(numbers) => numbers.extend_alike(n, lists, value),
         }
     }
 
@@ -167,14 +199,14 @@ impl WantedProperty {
     }
 
     #[inline(never)]
-    fn fill_texts<'a, const N: usize, const WIDTH: usize, P: Properties<'a>>(
+    fn fill_texts<'a, const N: usize, P: Properties<'a>>(
         &mut self,
         texts: &mut Texts,
         n: usize,
         lists: impl Iterator<Item = P>,
     ) -> Result<(), Full> {
         let mut place = self.place;
-        let filled = texts.extend::<_, WIDTH>(n, lists, self.finder::<N, P>(&mut place));
+        let filled = texts.extend(n, lists, self.finder::<N, P>(&mut place));
         self.place = place;
         filled
     }
@@ -197,18 +229,28 @@ impl WantedProperty {
         &'s self,
         place: &'s mut usize,
     ) -> impl FnMut(P) -> Option<&'a str> + 's {
-        let (own, own_ends) = (self.name.as_bytes(), self.ends);
-        // Said here, so that it is not checked for each row.
-        assert!(own.len() >= N, "a name has its ends");
-        let is_called = move |name: &[u8]| match N {
-            0 => *name == *own,
-            _ => name.len() == own.len() && ends::<N>(name) == own_ends,
-        };
+        let is_called = self.comparer::<N>();
         move |properties| match properties.name(*place) {
             Some(name) if is_called(name) => Some(properties.value(*place)),
             _ => {
                 *place = self.find(&properties)?;
                 Some(properties.value(*place))
+            }
+        }
+    }
+
+    /// Whether a name is its own, with all that this takes at hand.
+    #[inline(always)]
+    fn comparer<const N: usize>(&self) -> impl Fn(&[u8]) -> bool {
+        let (own, own_ends) = (self.name.as_bytes(), self.ends);
+        // Said here, so that it is not checked for each row.
+        assert!(own.len() >= N, "a name has its ends");
+        move |name| match N {
+            0 => *name == *own,
+            _ => {
+                name.len() == own.len()
+                    && ends::<N>(name)[0] == own_ends[0]
+                    && ends::<N>(name)[1] == own_ends[1]
             }
         }
     }
@@ -235,14 +277,12 @@ impl WantedProperty {
 /// The first and the last N bytes of a name; all of it, if it has N to 2 N.
 #[inline(always)]
 fn ends<const N: usize>(name: &[u8]) -> [u64; 2] {
-    let word = |bytes: Option<&[u8; N]>| {
+    let word = |at: usize| {
         let mut word = [0; 8];
-        if let Some(bytes) = bytes {
-            word[..N].copy_from_slice(bytes);
-        }
+        word[..N].copy_from_slice(&name[at..][..N]);
         u64::from_le_bytes(word)
     };
-    [word(name.first_chunk()), word(name.last_chunk())]
+    name.len().checked_sub(N).map_or([0; 2], |last| [word(0), word(last)])
 }
 
 fn length_bit(name: &str) -> u64 {

@@ -170,8 +170,13 @@ fn who_sends_nothing_gets_what_is_installed_or_bound() {
         on_failure: OnFailure::Withhold,
         origin: Origin::Rest,
     };
-    filters.bindings.put(binding, []).unwrap();
+    filters.bindings.put(binding.clone(), []).unwrap();
     assert_eq!(gets(&filters, "G", Some("demo.C")), "ab");
+    let waiting = filters.chain("T", "G", None).unwrap();
+    assert!(filters.bindings.remove(&binding.target, None).unwrap());
+    assert!(!waiting.is_bound(), "a filter that only breaks is not asked for what waits");
+    filters.bindings.put(binding, []).unwrap();
+    assert!(filters.chain("T", "G", None).unwrap().is_bound());
     assert_eq!(gets(&filters, "G", Some("demo.B")), "b");
 }
 

@@ -91,7 +91,7 @@ fn digits(store: &Store) -> Vec<u8> {
 fn ends(path: &Path) -> Vec<u64> {
     let file = File::open(path).unwrap();
     let length = file.metadata().unwrap().len();
-    let mut journal = Journal { input: BufReader::new(file), position: 0, length };
+    let mut journal = Journal { input: BufReader::new(file), position: 0, length, format: SAYS_SYNCED };
     let mut ends = Vec::new();
     while journal.write().unwrap().is_some() {
         ends.push(journal.position);
@@ -160,6 +160,20 @@ fn two_whole_groups_behind_a_broken_write_are_damage_and_nothing_is_cut() {
     assert!(error.starts_with("stored data is damaged: journal "), "{error}");
     assert!(error.ends_with("is whole: this is no torn tail"), "{error}");
     assert!(fs::read(&closed.journal).unwrap() == before, "the journal was changed");
+}
+
+#[test]
+fn writes_that_were_not_synced_may_be_whole_behind_a_broken_one() {
+    let closed = Closed::new();
+    let options = Options { sync_appends: false, ..Options::default() };
+    append(&Store::open(closed.folder.path(), options).unwrap().0, b'?');
+    let [.., from, to, _synced] = ends(&closed.journal)[..] else { unreachable!("more writes were made") };
+    let mut tail = fs::read(&closed.journal).unwrap()[from as usize..to as usize].repeat(9);
+    tail[5000] ^= 1;
+    closed.add(&tail);
+    let of_before = cut_torn_tail(&closed.folder.path().join(ENGINE_FOLDER), SAYS_SYNCED - 1);
+    assert!(matches!(of_before, Err(StoreError::Damaged(_))), "there they may have been");
+    closed.check_cut(tail.len());
 }
 
 #[test]

@@ -37,6 +37,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         8 => proptest::collection::vec(0_usize..30, 1..9).prop_map(Step::Append),
         1 => Just(Step::Roll(Roll::Now)),
         1 => Just(Step::Roll(Roll::IfDue)),
+        // Most of these go into files.
+        4 => proptest::collection::vec(10_000_usize..80_000, 1..4).prop_map(Step::Append),
         2 => (0_usize..4).prop_map(Step::Trim),
         1 => (0_usize..4).prop_map(Step::BeginTrim),
         1 => Just(Step::Restart),

@@ -24,7 +24,7 @@ const MINUTE: u64 = 60_000;
 
 /// A store whose clock a test moves.
 pub(crate) struct Rig {
-    folder: TempDir,
+    pub(crate) folder: TempDir,
     pub(crate) now: Arc<AtomicU64>,
     store: Option<Store>,
     max_entries: u64,
@@ -345,9 +345,7 @@ fn a_failed_write_leaves_true_sizes() {
 
 /// An entry as it was stored before there were runs, and still is if it is alone.
 fn run_of(before: Counts, messages: u32, bytes: &[u8]) -> Vec<u8> {
-    let mut run = layout::NewRun::behind(before);
-    assert!(run.push(messages, bytes));
-    run.encode()
+    layout::NewRun::split(before, &[(messages, bytes)], 0).next().unwrap().encode()
 }
 
 /// A folder as weir made it before there were rows.

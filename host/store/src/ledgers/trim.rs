@@ -45,7 +45,8 @@ impl Disk {
         let rows = layout::ledger_key(topic, floor);
         let from = layout::topic_key(topic);
         let below = &from[..]..&entries[..];
-        Ok(self.disown_below(topic, Bound::Excluded(floor), go_on)?
+        Ok(self.files.remove_below(topic, floor, go_on)?
+            && self.disown_below(topic, Bound::Excluded(floor), go_on)?
             && self.remove_entries(below.clone(), below, go_on)?
             && self.remove_range(|e: &Engine| &e.ledgers, &from, &rows, go_on)?)
     }

@@ -81,7 +81,7 @@ impl Codec {
 pub(super) fn pack(unpacked: Vec<u8>, compression: Compression) -> Result<(Codec, Vec<u8>), ObjectError> {
     let (codec, packed) = match compression {
         Compression::None => return Ok((Codec::Stored, unpacked)),
-        Compression::Lz4 => (Codec::Lz4, lz4_flex::block::compress(&unpacked)),
+        Compression::Lz4 => (Codec::Lz4, lz4::block::compress(&unpacked, None, false)?),
         Compression::Zstd(level) => (Codec::Zstd, zstd::bulk::compress(&unpacked, level)?),
     };
     let worth_it = packed.len() <= unpacked.len() - unpacked.len() / 16;
@@ -97,10 +97,12 @@ pub(super) fn unpack(codec: Codec, stored: &[u8], length: usize, at: u64) -> Res
         Codec::Stored => Bytes::copy_from_slice(stored),
         Codec::Lz4 => {
             // No LZ4 block unpacks to more than 255 times its length.
-            if length > stored.len().saturating_mul(255) {
+            let Some(length) =
+                i32::try_from(length).ok().filter(|_| length <= stored.len().saturating_mul(255))
+            else {
                 return Err(bad(format!("{} bytes of LZ4 cannot unpack to {length}", stored.len())));
-            }
-            let unpacked = lz4_flex::block::decompress(stored, length);
+            };
+            let unpacked = lz4::block::decompress(stored, Some(length));
             unpacked.map_err(|error| bad(format!("a block is no LZ4: {error}")))?.into()
         }
         Codec::Zstd => {

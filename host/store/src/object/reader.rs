@@ -153,17 +153,7 @@ impl Index {
     pub fn decode(&self, plan: &Plan, bytes: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
         let mut entries = Vec::new();
         for number in plan.blocks.clone() {
-            let Some(info) = self.blocks.get(number) else {
-                return Err(ObjectError::damaged(plan.bytes.start, "a plan of another object"));
-            };
-            let from = info.offset.checked_sub(plan.bytes.start).and_then(|from| usize::try_from(from).ok());
-            let block = from
-                .and_then(|from| Some(from..from.checked_add(info.length as usize)?))
-                .filter(|range| range.end <= bytes.len())
-                .map(|range| bytes.slice(range));
-            let block =
-                block.ok_or_else(|| ObjectError::damaged(info.offset, "fewer bytes than were asked for"))?;
-            self.decode_block(number, &block, &mut entries)?;
+            self.decode_block(number, self.checked(plan, bytes, number)?, &mut entries)?;
         }
         Ok(entries)
     }
@@ -179,16 +169,26 @@ impl Index {
         Some(counts)
     }
 
-    fn decode_block(
+    /// One block of what a plan read, still packed: if it has its checksum, and says of itself what the index does.
+    pub(super) fn checked(
         &self,
+        plan: &Plan,
+        bytes: &Bytes,
         number: usize,
-        block: &Bytes,
-        entries: &mut Vec<StoredEntry>,
-    ) -> Result<(), ObjectError> {
-        let info = &self.blocks[number];
+    ) -> Result<(BlockHead, Bytes), ObjectError> {
+        let Some(info) = self.blocks.get(number) else {
+            return Err(ObjectError::damaged(plan.bytes.start, "a plan of another object"));
+        };
+        let from = info.offset.checked_sub(plan.bytes.start).and_then(|from| usize::try_from(from).ok());
+        let block = from
+            .and_then(|from| Some(from..from.checked_add(info.length as usize)?))
+            .filter(|range| range.end <= bytes.len())
+            .map(|range| bytes.slice(range));
+        let block =
+            block.ok_or_else(|| ObjectError::damaged(info.offset, "fewer bytes than were asked for"))?;
         let after = self.in_front_of(number + 1);
         let at = info.offset;
-        let (head, stored) = BlockHead::decode(block, at)?;
+        let (head, stored) = BlockHead::decode(&block, at)?;
         let end = head.first_entry.checked_add(u64::from(head.entries));
         if head.first_entry != info.first_entry || end != Some(after.entries) {
             return Err(ObjectError::damaged(at, "a block has other entries than the index says"));
@@ -202,6 +202,16 @@ impl Index {
         if expected != Some(head.unpacked.into()) {
             return Err(ObjectError::damaged(at, "a block unpacks to another size than the index says"));
         }
+        Ok((head, stored))
+    }
+
+    fn decode_block(
+        &self,
+        number: usize,
+        (head, stored): (BlockHead, Bytes),
+        entries: &mut Vec<StoredEntry>,
+    ) -> Result<(), ObjectError> {
+        let (at, after) = (self.blocks[number].offset, self.in_front_of(number + 1));
         let unpacked = codec::unpack(head.codec, &stored, head.unpacked as usize, at)?;
         let mut input = Input::new(&unpacked, 0);
         let mut taken = self.in_front_of(number);

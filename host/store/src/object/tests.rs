@@ -167,8 +167,9 @@ fn every_changed_byte_is_found() {
     for at in 0..good.len() {
         let mut bad = good.to_vec();
         bad[at] ^= 0x10;
-        let verdict = verify(&Bytes::from(bad), |_| {});
-        assert!(verdict.is_err(), "byte {at} of {}", good.len());
+        let bad = Bytes::from(bad);
+        let is_found = verify(&bad, |_| {}).is_err() && verify::verify_checksums(&bad, |_| {}).is_err();
+        assert!(is_found, "byte {at} of {}", good.len());
     }
     for length in 0..good.len() {
         assert!(verify(&good.slice(..length), |_| {}).is_err(), "cut to {length}");

@@ -51,6 +51,21 @@ pub fn verify(source: &(impl Source + Sync), mut progress: impl FnMut(u64)) -> R
     Ok(Verified { index, unpacked_bytes })
 }
 
+/// As [`verify`], without unpacking anything: whether every byte is there as it was written.
+pub(crate) fn verify_checksums(
+    source: &impl Source,
+    mut progress: impl FnMut(u64),
+) -> Result<Index, ObjectError> {
+    let index = Index::open(source)?;
+    check_begin(source)?;
+    for (block, read) in index.blocks().iter().zip(blocks(&index, source)) {
+        let (plan, bytes) = read?;
+        index.checked(&plan, &bytes, plan.blocks.start)?;
+        progress(block.offset + u64::from(block.length));
+    }
+    Ok(index)
+}
+
 /// Each block, with the bytes that were read with it.
 fn blocks(index: &Index, source: &impl Source) -> impl Iterator<Item = Result<(Plan, Bytes), ObjectError>> {
     let mut next = 0;

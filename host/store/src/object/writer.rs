@@ -52,7 +52,7 @@ pub(crate) struct Packed {
 impl Block {
     /// One that is empty, behind so much.
     pub(crate) fn behind(before: Counts) -> Self {
-        Self { bytes: Vec::new(), before, holds: before }
+        Self { bytes: Vec::with_capacity(BLOCK_BYTES), before, holds: before }
     }
 
     /// Whether an entry of so many bytes goes into a block that unpacks to so many, and not into the next.

@@ -307,6 +307,8 @@ impl Upload<'_> {
 impl Write for Upload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = &bytes[..bytes.len().min(self.part_bytes - self.part.len())];
+        // All at once: growing would copy megabytes.
+        self.part.reserve_exact(self.part_bytes - self.part.len());
         self.part.extend_from_slice(taken);
         if self.part.len() == self.part_bytes {
             self.send_part().map_err(io::Error::other)?;
@@ -435,10 +437,19 @@ impl HttpService for Requests {
         *request.headers_mut() = parts.headers;
         let body = Paced { body, traffic: Arc::clone(&self.traffic), rest: None };
         *request.body_mut() = Some(reqwest::Body::wrap(body));
-        let answer = self.client.execute(request).await.map_err(error)?;
+        let mut answer = self.client.execute(request).await.map_err(error)?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         // What is asked for at a time fits into memory, and is wanted whole.
-        let mut response = HttpResponse::new(answer.bytes().await.map_err(error)?.into());
+        let mut body = Vec::with_capacity(answer.content_length().unwrap_or(0).min(PART_BYTES) as usize);
+        while let Some(chunk) = answer.chunk().await.map_err(error)? {
+            for piece in chunk.chunks(self.traffic.piece_bytes()) {
+                body.extend_from_slice(piece);
+                if self.traffic.comes_first() {
+                    std::thread::yield_now();
+                }
+            }
+        }
+        let mut response = HttpResponse::new(Bytes::from(body).into());
         *response.status_mut() = status;
         *response.headers_mut() = headers;
         Ok(response)

@@ -9,12 +9,31 @@ use super::{Local, ObjectId, Objects, Offload, Offloaded, PlaceError, Source, St
 use crate::aside::{aside, mapped};
 use crate::disk::{Disk, Durability};
 use crate::entries::{Counts, Position, StoredEntry, TopicId};
+use crate::files::LedgerId;
 use crate::layout::{self, ObjectRow, Row, Run};
 use crate::object::reader::ENTRY_OVERHEAD_BYTES;
+use crate::object::verify::verify_checksums;
 use crate::object::writer::{Block, Packed};
 use crate::object::{Compression, Head, Writer, verify};
 use crate::store::StoreError;
 use crate::traffic::{Traffic, Turns};
+
+/// What an object is to be.
+struct Expected {
+    object: ObjectId,
+    /// Of its ledger.
+    row: Row,
+    object_bytes: u64,
+}
+
+/// How closely it is looked at.
+#[derive(Clone, Copy)]
+enum Depth {
+    /// Whether the store has kept what it was given: enough as long as local disk has the ledger, too.
+    Checksums,
+    /// And whether that unpacks to the ledger's entries.
+    Entries,
+}
 
 /// Takes an object off those that are under way, however writing it ends.
 struct UnderWay<'a> {
@@ -41,7 +60,7 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Offload {
-    /// Offloads one closed ledger: writes its object, reads that back, compares every checksum and count, and notes
+    /// Offloads one closed ledger: writes its object, reads that back, compares every checksum, and notes
     /// it. From then on the ledger may be read from there; what local disk has of it stays. `name` is the topic's, for
     /// people who find the object. `told` hears how many of the ledger's bytes are done, and gives it up by saying no.
     ///
@@ -102,7 +121,8 @@ impl Offload {
         let goes_on = AtomicBool::new(true);
         let hear = |bytes| goes_on.store(told(row.holds.bytes / 2 + bytes / 2), Ordering::Relaxed);
         let go_on = || goes_on.load(Ordering::Relaxed);
-        aside(|| check(objects, object, &row, object_bytes, &mut turns, &go_on, &hear))??;
+        let written = Expected { object, row, object_bytes };
+        aside(|| check(objects, &written, Depth::Checksums, &mut turns, &go_on, &hear))??;
         disk.pass(Step::Checked)?;
         let offloaded =
             self.log.on_writer(move |writer| writer.offloaded(object, object_bytes, in_place_of))?;
@@ -133,7 +153,8 @@ impl Offload {
     }
 
     /// Drops what local disk has of an offloaded ledger, for good; before, its object is read back once more, as it may have
-    /// lain there for hours. Takes steps, and gives back whether it came to the end: if it did not, the next call goes on.
+    /// lain there for hours, and this time unpacked.
+    /// Takes steps, and gives back whether it came to the end: if it did not, the next call goes on.
     ///
     /// # Errors
     /// [`StoreError::NotKept`] when the object is not what it was, and nothing was dropped: the ledger has to be
@@ -156,8 +177,8 @@ impl Offload {
             let holds = disk.read(|engine| rows::ledger(engine, &engine.snapshot(), topic, ledger))?;
             let holds = holds.ok_or_else(|| StoreError::damaged("an offloaded ledger has no row"))?;
             let (objects, mut turns) = (self.objects()?, self.log.traffic().turns());
-            let checked =
-                aside(|| check(objects, object, &holds, row.object_bytes, &mut turns, go_on, &|_| ()))?;
+            let written = Expected { object, row: holds, object_bytes: row.object_bytes };
+            let checked = aside(|| check(objects, &written, Depth::Entries, &mut turns, go_on, &|_| ()))?;
             // Given up, or deleted meanwhile.
             if !go_on() || disk.read(|engine| rows::object(engine, topic, ledger))? != Some(row) {
                 return Ok(false);
@@ -169,6 +190,7 @@ impl Offload {
             }
             disk.pass(Step::Hidden)?;
         }
+        disk.files.remove(LedgerId { topic, ledger })?;
         let begin = |ledger| layout::entry_key(topic, Position { ledger, entry: 0 });
         let around = disk.read(|engine| rows::gone_around(engine, topic, ledger))?;
         let (from, to) = (begin(around.start), begin(around.end));
@@ -292,11 +314,11 @@ impl Blocks<'_> {
         self.disk.read(|engine| {
             let from = layout::entry_key(topic, Position { ledger, entry: next });
             let to = layout::entry_key(topic, Position { ledger: ledger + 1, entry: 0 });
-            let mut bytes = 0;
+            let (mut bodies, mut bytes) = (self.disk.files.bodies(topic), 0);
             for guard in engine.entries.range(from..to) {
                 let (key, value) = guard.into_inner()?;
                 let run = Run::decode(&key, value)?;
-                for entry in run.entries(Position { ledger, entry: next })? {
+                for entry in run.entries(&bodies.of(&run)?, Position { ledger, entry: next })? {
                     let entry = entry?;
                     if bytes >= piece_bytes || entry.position.entry != next + self.ready.len() as u64 {
                         return Ok(());
@@ -323,9 +345,8 @@ impl Blocks<'_> {
 /// [`StoreError::NotKept`] when it is not what was written; when the store does not answer.
 fn check(
     objects: &Objects,
-    object: ObjectId,
-    row: &Row,
-    object_bytes: u64,
+    &Expected { object, row, object_bytes }: &Expected,
+    depth: Depth,
     turns: &mut Turns<'_>,
     go_on: &(dyn Fn() -> bool + Sync),
     told: &dyn Fn(u64),
@@ -341,12 +362,15 @@ fn check(
     };
     let not_kept = |what: String| Err(StoreError::NotKept { object: object.to_string(), what });
     let source = Source { go_on, ..Source::new(objects.reader.place(), object) };
-    match verify(&source, done).map_err(StoreError::from) {
+    let index = match depth {
+        Depth::Checksums => verify_checksums(&source, done),
+        Depth::Entries => verify(&source, done).map(|verified| verified.index),
+    };
+    match index.map_err(StoreError::from) {
         Err(StoreError::Damaged(what)) => not_kept(what.to_string()),
         Err(StoreError::Objects(PlaceError::Missing(_))) => not_kept("it is not there".to_owned()),
         Err(other) => Err(other),
-        Ok(verified) => {
-            let index = &verified.index;
+        Ok(index) => {
             let same = index.object_bytes() == object_bytes
                 && index.is_of(object)
                 && (index.head().before, index.head().holds) == (row.before, row.holds);

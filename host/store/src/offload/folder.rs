@@ -6,7 +6,6 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use bytes::Bytes;
 use rustix::fs::{Advice, fadvise};
 
 use super::place::{Keeps, Note, PlaceError, Unfinished};
+use crate::files::read_at;
 use crate::store::StoreError;
 use crate::traffic::Traffic;
 
@@ -58,9 +58,9 @@ impl Keeps for Folder {
 
     fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, PlaceError> {
         let length = usize::try_from(range.end - range.start).expect("a range of what fits into memory");
-        let mut bytes = vec![0; length];
-        let read = self.file(name)?.read_exact_at(&mut bytes, range.start);
-        read.map(|()| bytes.into()).map_err(|error| failed(name, &error))
+        let read = read_at(&self.file(name)?, range.start, length);
+        read.and_then(|read| Ok(read.ok_or(io::ErrorKind::UnexpectedEof)?))
+            .map_err(|error| failed(name, &error))
     }
 
     fn delete(&self, name: &str) -> Result<(), PlaceError> {

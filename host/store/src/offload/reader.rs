@@ -3,14 +3,14 @@
 //! A block that nobody has yet is fetched once, however many ask for it: they wait for whoever fetches it. Nobody
 //! who fetches waits for another.
 
+use std::collections::HashSet;
 use std::ops::Range;
-use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle, GuardResult, PlaceholderGuard};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
@@ -23,13 +23,16 @@ use crate::store::StoreError;
 
 /// What whoever reads on gets with one request, as it is kept in memory, or as it is stored if that is more; a larger
 /// block alone. Some 50 ms pass with a request to a cloud, whatever it brings.
-const REQUEST_BYTES: u64 = 4 << 20;
+const REQUEST_BYTES: u64 = 2 << 20;
 
 /// But no more than this part of what may be kept: what is fetched would push out what was fetched with it.
-const RUN_SHARE: u64 = 8;
+const RUN_SHARE: u64 = 16;
+
+/// So many runs are there or on their way ahead of whoever reads on: one is unpacked while the next is fetched.
+const RUNS_AHEAD: u64 = 3;
 
 /// Runs that are fetched ahead at one time; what is beyond that is fetched when it is asked for.
-const MAX_AHEAD: usize = 8;
+const MAX_AHEAD: usize = 16;
 
 /// Reads that may wait for the store, or for one another, at one time: each holds a thread that others need. Who
 /// comes then is told to come again, and may wait for that without a thread ([`Reader::until_free`]).
@@ -37,9 +40,6 @@ pub(super) const MAX_WAITING: usize = 64;
 
 /// How long to wait for a block that somebody else fetches.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// From so many blocks on it is worth a thread to unpack half of them.
-const FOR_TWO: usize = 8;
 
 /// What an entry takes beside its bytes.
 const ENTRY_COST: usize = size_of::<StoredEntry>();
@@ -72,9 +72,10 @@ type Guard<'a> = PlaceholderGuard<'a, Key, Piece, Size, DefaultHashBuilder, Defa
 pub(crate) struct Reader {
     place: Arc<Place>,
     kept: Cache<Key, Piece, Size>,
-    /// What one request brings to whoever reads on. Twice as much is to be there ahead of him.
+    /// What one request brings to whoever reads on.
     run_bytes: u64,
-    ahead: AtomicUsize,
+    /// The first blocks of the runs that threads were started for. Held for moments.
+    ahead: Mutex<HashSet<(ObjectId, usize)>>,
     /// For those who wait on threads that others need.
     turns: Semaphore,
     /// Told when one of them has gone.
@@ -102,7 +103,7 @@ impl Reader {
             place,
             kept,
             run_bytes,
-            ahead: AtomicUsize::new(0),
+            ahead: Mutex::default(),
             turns: Semaphore::new(MAX_WAITING),
             freed: Notify::new(),
         }
@@ -229,9 +230,8 @@ impl Reader {
         let blocks = index.blocks();
         let begin = blocks[first].offset;
         let (mut guards, mut end) = (vec![guard], first + 1);
-        while let Some(block) = blocks.get(end)
-            && block.offset + u64::from(block.length) - begin <= max_bytes
-            && kept_bytes(index, first..end + 1) <= max_bytes
+        let most = run_end(index, first, max_bytes);
+        while end < most
             && let GuardResult::Guard(guard) =
                 self.kept.get_value_or_guard(&(object, Some(end)), Some(Duration::ZERO))
         {
@@ -242,10 +242,8 @@ impl Reader {
         let range = begin..last.offset + u64::from(last.length);
         let read = self.place.read(&object.to_string(), range)?;
         let mut wanted = None;
-        for ((number, guard), entries) in
-            (first..end).zip(guards).zip(decode_all(index, first..end, begin, &read))
-        {
-            let entries: Arc<[StoredEntry]> = match entries {
+        for (number, guard) in (first..end).zip(guards) {
+            let entries: Arc<[StoredEntry]> = match decode(index, number, begin, &read) {
                 Ok(entries) => entries.into(),
                 Err(error) if number == first => return Err(of(object, error)),
                 // Whoever comes to it is told.
@@ -259,32 +257,54 @@ impl Reader {
 
     /// Fetches what comes behind a block that has been read, if too little of it is there.
     fn look_ahead(self: &Arc<Self>, ledger: &Remote, index: &Arc<Index>, read: usize) {
-        let (object, blocks) = (ledger.object, index.blocks());
-        let before = (object, Some(read.saturating_sub(1)));
-        let reads_on = read == 0 || self.kept.contains_key(&before);
-        if !reads_on || self.ahead.load(Ordering::Relaxed) >= MAX_AHEAD {
+        let before = (ledger.object, Some(read.saturating_sub(1)));
+        if read > 0 && !self.kept.contains_key(&before) {
             return;
         }
-        let missing =
-            (read + 1..blocks.len()).find(|number| !self.kept.contains_key(&(object, Some(*number))));
-        let (object, known, missing) = match (missing, ledger.next) {
-            (Some(missing), _) if kept_bytes(index, read..missing) <= self.run_bytes => {
-                (object, Some(Arc::clone(index)), missing)
+        let mut next = read + 1;
+        while kept_bytes(index, read..next) <= RUNS_AHEAD * self.run_bytes {
+            if next >= index.blocks().len() {
+                if let Some(object) = ledger.next.filter(|object| self.is_missing(*object, 0)) {
+                    self.fetch_ahead(object, None, 0, before);
+                }
+                return;
             }
-            (None, Some(next))
-                if kept_bytes(index, read..blocks.len()) <= self.run_bytes
-                    && !self.kept.contains_key(&(next, Some(0))) =>
-            {
-                (next, None, 0)
+            if self.is_missing(ledger.object, next) {
+                self.fetch_ahead(ledger.object, Some(Arc::clone(index)), next, before);
+                next = run_end(index, next, self.run_bytes);
+            } else {
+                next += 1;
             }
-            _ => return,
-        };
-        self.ahead.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether nobody has a block, or fetches it.
+    fn is_missing(&self, object: ObjectId, block: usize) -> bool {
+        let key = (object, Some(block));
+        // Asking for one that is there would count as reading it.
+        !self.kept.contains_key(&key)
+            && matches!(self.kept.get_value_or_guard(&key, Some(Duration::ZERO)), GuardResult::Guard(_))
+    }
+
+    /// Has a thread fetch the run from block `missing` on, for whoever has read the block `before`.
+    fn fetch_ahead(
+        self: &Arc<Self>,
+        object: ObjectId,
+        known: Option<Arc<Index>>,
+        missing: usize,
+        before: Key,
+    ) {
+        let run = (object, missing);
+        let mut ahead = self.ahead.lock();
+        if ahead.len() >= MAX_AHEAD || !ahead.insert(run) {
+            return;
+        }
+        drop(ahead);
         let reader = Arc::clone(self);
         let fetch = move || {
             // A thread may begin late. Once that block has left the cache, whoever read it is most likely past what is missing.
             if !reader.kept.contains_key(&before) {
-                reader.ahead.fetch_sub(1, Ordering::Relaxed);
+                reader.ahead.lock().remove(&run);
                 return;
             }
             let fetched =
@@ -297,14 +317,14 @@ impl Reader {
                         GuardResult::Value(_) | GuardResult::Timeout => Ok(()),
                     }
                 });
-            reader.ahead.fetch_sub(1, Ordering::Relaxed);
+            reader.ahead.lock().remove(&run);
             if let Err(error) = fetched {
                 // Whoever comes to it tries again, and tells.
                 tracing::debug!(%object, %error, "nothing was fetched ahead");
             }
         };
         if thread::Builder::new().name("weir-ahead".to_owned()).spawn(fetch).is_err() {
-            self.ahead.fetch_sub(1, Ordering::Relaxed);
+            self.ahead.lock().remove(&run);
         }
     }
 }
@@ -332,36 +352,24 @@ impl Drop for Turn<'_> {
     }
 }
 
+/// The block behind a run of at most so many bytes, stored or kept; a run has its first block at least.
+fn run_end(index: &Index, first: usize, max_bytes: u64) -> usize {
+    let blocks = index.blocks();
+    let is_too_much = |last: &usize| {
+        let stored = blocks[*last].offset + u64::from(blocks[*last].length) - blocks[first].offset;
+        stored.max(kept_bytes(index, first..last + 1)) > max_bytes
+    };
+    (first + 1..blocks.len()).find(is_too_much).unwrap_or(blocks.len())
+}
+
 /// What blocks take in memory.
 fn kept_bytes(index: &Index, blocks: Range<usize>) -> u64 {
     let Counts { entries, bytes, .. } = index.in_front_of(blocks.end).since(index.in_front_of(blocks.start));
     bytes.saturating_add(entries.saturating_mul(ENTRY_COST as u64))
 }
 
-type Decoded = Result<Vec<StoredEntry>, ObjectError>;
-
-/// Blocks of what was read from `begin` on; many by two threads, as whoever reads on would be faster than one.
-fn decode_all(index: &Index, blocks: Range<usize>, begin: u64, read: &Bytes) -> Vec<Decoded> {
-    let decode =
-        |blocks: Range<usize>| blocks.map(|number| decode(index, number, begin, read)).collect::<Vec<_>>();
-    if blocks.len() < FOR_TWO {
-        return decode(blocks);
-    }
-    let middle = usize::midpoint(blocks.start, blocks.end);
-    thread::scope(|scope| {
-        let rest = thread::Builder::new().spawn_scoped(scope, || decode(middle..blocks.end));
-        let mut all = decode(blocks.start..middle);
-        all.extend(match rest {
-            Ok(rest) => rest.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            // There can be no more threads.
-            Err(_) => decode(middle..blocks.end),
-        });
-        all
-    })
-}
-
 /// One block of what was read from `begin` on.
-fn decode(index: &Index, number: usize, begin: u64, read: &Bytes) -> Decoded {
+fn decode(index: &Index, number: usize, begin: u64, read: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
     let block = &index.blocks()[number];
     let end = block.offset + u64::from(block.length);
     let at = |at: u64| usize::try_from(at - begin).unwrap_or(usize::MAX).min(read.len());

@@ -328,9 +328,10 @@ fn the_object_of_another_ledger_is_not_read() {
 
 #[test]
 fn ledgers_give_their_room_back_also_where_they_share_files() {
-    let f = Fixture::new(0, 4);
-    for _ in 0..40 {
-        f.rig.append(&noise(100_000));
+    let f = Fixture::new(0, 26);
+    // The engine gets the small ones, a file the large one.
+    for size in [&[16_000; 25][..], &[100_000]].concat().repeat(10) {
+        f.rig.append(&noise(size));
     }
     f.rig.log().roll(A, Roll::Now).unwrap();
     let disk = &f.rig.store().log.disk;
@@ -338,11 +339,15 @@ fn ledgers_give_their_room_back_also_where_they_share_files() {
     let taken = || disk.read(|engine| Ok(engine.entries.disk_space())).unwrap();
     let before = taken();
     assert!(before > 4_000_000, "{before}");
+    let files = || std::fs::read_dir(f.rig.folder.path().join("ledgers/1")).unwrap().count();
+    let entries = f.rig.entries(A);
+    assert_eq!(files(), 10);
     f.offload_all();
     for ledger in f.closed() {
         f.offload().drop_local(A, ledger, GO_ON).unwrap();
     }
     assert!(taken() < before / 100, "{} of {before}", taken());
+    assert!(files() == 0 && f.rig.entries(A) == entries);
 }
 
 #[test]
@@ -487,7 +492,7 @@ fn who_reads_on_gets_each_byte_once_and_ahead() {
     let mut reads = f.objects.take_reads();
     // Those of the objects' ends bring the index, and some of the last blocks.
     reads.retain(|(_, range)| range.end - range.start > 64 * 1024);
-    assert!(reads.len() <= 8, "20 MB in runs of 4 MiB: {reads:?}");
+    assert!(reads.len() <= 16, "20 MB in runs of 2 MiB: {reads:?}");
     reads.sort_by_key(|(name, range)| (name.clone(), range.start));
     for pair in reads.windows(2) {
         assert!(pair[0].0 != pair[1].0 || pair[0].1.end <= pair[1].1.start, "{pair:?} was read twice");

@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 use super::{Batch, Local, ReadFirst, Remote, rows};
 use crate::disk::Engine;
 use crate::entries::{Counts, Position, TopicId};
+use crate::files::Files;
 use crate::layout::{self, ObjectRow, Run};
 use crate::log::{FIRST, LAST, Log};
 use crate::store::StoreError;
@@ -72,18 +73,21 @@ fn begin(ledger: u64) -> Position {
 fn read_disk(
     engine: &Engine,
     at: &Snapshot,
+    files: &Files,
     topic: TopicId,
     from: Position,
     to: Bound<Position>,
     batch: &mut Batch<'_>,
 ) -> Result<(), StoreError> {
     let mut runs = at.range(&engine.entries, on_disk(topic, from, to));
+    let mut bodies = files.bodies(topic);
     while !batch.is_full()
         && let Some(guard) = runs.next()
     {
         let (key, value) = guard.into_inner()?;
         let run = Run::decode(&key, value)?;
-        let mut entries = run.entries(from)?;
+        let body = bodies.of(&run)?;
+        let mut entries = run.entries(&body, from)?;
         batch.pass_over_lacking(&mut entries);
         while let Some(entry) = entries.next().transpose()? {
             if !batch.pass_over(entry.position, entry.bytes()) && !batch.push(entry.lend()) {
@@ -143,6 +147,10 @@ impl Log {
         // Where it is read from first has failed, and then the other.
         let (mut from, mut fell_back, mut damage) = (from, None, None);
         while !batch.is_full() {
+            let n_removals = self.disk.files.n_removals();
+            if self.is_deleted(topic) {
+                break;
+            }
             from = self.not_below_floor(topic, from);
             let read = self.disk.read(|engine| {
                 let at = engine.snapshot();
@@ -158,12 +166,16 @@ impl Log {
                     None => Bound::Included(LAST),
                 };
                 if remote.is_none_or(|remote| remote.object.ledger > from.ledger) {
-                    read_disk(engine, &at, topic, from, to, batch)?;
+                    read_disk(engine, &at, &self.disk.files, topic, from, to, batch)?;
                 }
                 Ok(remote)
             });
             let remote = match read {
                 Ok(remote) => remote,
+                Err(_) if self.disk.files.n_removals() != n_removals => {
+                    from = behind(batch, from);
+                    continue;
+                }
                 Err(error) if fell_back.is_none() && self.tiers.at(topic, from.ledger).is_some() => {
                     tracing::warn!(topic = topic.0, %error, "read from its object instead, if it has one");
                     (fell_back, damage) = (Some(ReadFirst::Objects), Some(error));

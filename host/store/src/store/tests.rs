@@ -37,8 +37,11 @@ fn open(folder: &TempDir) -> Store {
 }
 
 fn open_rolling(folder: &TempDir, max_entries_per_ledger: u64) -> Store {
-    let (store, recovered) =
-        Store::open(folder.path(), Options { max_entries_per_ledger, ..Options::default() }).unwrap();
+    open_so(folder, Options { max_entries_per_ledger, ..Options::default() })
+}
+
+fn open_so(folder: &TempDir, options: Options) -> Store {
+    let (store, recovered) = Store::open(folder.path(), options).unwrap();
     assert_eq!(recovered.repaired, Vec::<String>::new());
     store
 }

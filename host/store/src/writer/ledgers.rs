@@ -1,6 +1,6 @@
 //! What happens to ledgers between two groups of entries: on the writer's thread, so that no entry comes between.
 
-use super::{NEXT_LEDGER, Writer};
+use super::{NEXT_LEDGER, Writer, close};
 use crate::disk::Durability;
 use crate::entries::TopicId;
 use crate::ledgers::Roll;
@@ -35,15 +35,16 @@ impl Writer {
         if when == Roll::IfDue && !due {
             return Ok(false);
         }
-        let tail = self.disk.commit(Durability::Machine, |engine, batch| {
-            let taken = View::new(engine, topic).close(batch, now)?;
+        let tail = self.disk.commit_entries(Durability::Machine, |engine, batch| {
+            let mut pieces = Vec::new();
+            let taken = close(engine, batch, topic, now, &mut pieces)?;
             let mut next_ledger = engine.counter(NEXT_LEDGER)?;
             let tail = self.begin(engine, batch, topic, &mut next_ledger, now, taken);
             batch.insert(&engine.counters, NEXT_LEDGER, next_ledger.to_be_bytes());
-            Ok(tail)
+            Ok((tail, pieces))
         });
         match tail {
-            Ok(tail) => self.tails.insert(topic, tail),
+            Ok((tail, _)) => self.tails.insert(topic, tail),
             // It may be found again when the engine is reopened.
             Err(_) => self.tails.remove(&topic),
         };

@@ -52,8 +52,8 @@ pub(super) enum Work {
     Group {
         appends: Vec<Append>,
         durability: Durability,
-        /// Something had to be synced, and is with this group.
-        covers_sync: bool,
+        /// When what was committed before has to be synced; this group may do that.
+        sync_at: Option<Instant>,
     },
     Run(Task),
     Sync,
@@ -143,9 +143,13 @@ impl Queue {
     }
 
     pub(crate) fn sync_soon(&self) {
+        self.sync_by(Instant::now() + SYNC_WITHIN);
+    }
+
+    pub(super) fn sync_by(&self, deadline: Instant) {
         let mut waiting = self.waiting.lock();
-        if waiting.sync_at.is_none() {
-            waiting.sync_at = Some(Instant::now() + SYNC_WITHIN);
+        if waiting.sync_at.is_none_or(|at| deadline < at) {
+            waiting.sync_at = Some(deadline);
             drop(waiting);
             self.changed.notify_one();
         }
@@ -159,6 +163,10 @@ impl Queue {
     pub(super) fn next(&self) -> Work {
         let mut waiting = self.waiting.lock();
         loop {
+            let is_over = waiting.closing && waiting.jobs.is_empty();
+            if waiting.sync_at.take_if(|at| is_over || *at <= Instant::now()).is_some() {
+                return Work::Sync;
+            }
             if let Some(Job::Append(_)) = waiting.jobs.front() {
                 self.gather(&mut waiting);
             }
@@ -169,10 +177,6 @@ impl Queue {
                 }
                 Some(Job::Append(first)) => return waiting.group(first),
                 None => {}
-            }
-            if waiting.sync_at.is_some_and(|at| waiting.closing || at <= Instant::now()) {
-                waiting.sync_at = None;
-                return Work::Sync;
             }
             if waiting.closing {
                 return Work::Stop;
@@ -211,10 +215,9 @@ impl Queue {
         waiting.bytes -= bytes;
         let worth = sync.map_or(UNSYNCED_GATHER, |sync| (sync / GATHER_PART).min(LONGEST_GATHER));
         waiting.expected = ((entries + waiting.jobs.len()).min(GROUP_ENTRIES), worth);
-        // Who need not wait for the disk is not held up by others.
-        let waits = waiting.sync_appends && sync.is_some();
         drop(waiting);
-        if waits {
+        // Who need not wait for the disk is not held up by others.
+        if sync.is_some() {
             self.traffic.appended(bytes);
         }
     }
@@ -238,12 +241,7 @@ impl Waiting {
                 None => break,
             }
         }
-        let now = Instant::now();
-        if !self.sync_appends && self.sync_at.is_none_or(|at| at > now) {
-            self.sync_at.get_or_insert(now + SYNC_WITHIN);
-            return Work::Group { appends, durability: Durability::Process, covers_sync: false };
-        }
-        let covers_sync = self.sync_at.take().is_some();
-        Work::Group { appends, durability: Durability::Machine, covers_sync }
+        let durability = if self.sync_appends { Durability::Machine } else { Durability::Process };
+        Work::Group { appends, durability, sync_at: self.sync_at.take() }
     }
 }

@@ -467,7 +467,7 @@ fn batched(body: &[u8], at: usize, properties: &mut Vec<(Span, Span)>) -> Result
 pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
     let layout = Layout::of(stored)?;
     let Some(announced) = layout.checksum else { return Ok(None) };
-    let actual = crc32c::crc32c(&stored[layout.covered..]);
+    let actual = crc_fast::crc32_iscsi(&stored[layout.covered..]);
     if actual != announced {
         return Err(EntryError::Checksum { announced, actual });
     }

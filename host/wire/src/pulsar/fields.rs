@@ -56,6 +56,7 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
+    #[inline(always)]
     fn field(&mut self) -> Result<Field<'a>, FieldError> {
         let start = self.at;
         let key = self.varint()?;
@@ -84,7 +85,16 @@ impl<'a> Fields<'a> {
         Ok(start..self.at)
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, FieldError> {
+        // Nearly all keys and lengths.
+        let Some(byte @ 0..0x80) = self.message.get(self.at) else { return self.long_varint() };
+        self.at += 1;
+        Ok(u64::from(*byte))
+    }
+
+    #[inline]
+    fn long_varint(&mut self) -> Result<u64, FieldError> {
         let start = self.at;
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -106,6 +116,7 @@ impl<'a> Fields<'a> {
 impl<'a> Iterator for Fields<'a> {
     type Item = Result<Field<'a>, FieldError>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at >= self.message.len() {
             return None;

@@ -136,6 +136,14 @@ fn numbers_are_read_whole() {
 }
 
 #[test]
+fn missing_and_zero_are_told_apart() {
+    check(1, 3, &[Written { flags: 0, presence: vec![0b101], ..numbers(0, &[0, 0, 7]) }], |batch| {
+        let read: Vec<Option<i64>> = rows(batch).iter().map(|row| row.number(0)).collect();
+        assert_eq!(read, [Some(0), None, Some(7)]);
+    });
+}
+
+#[test]
 fn a_constant_is_every_rows() {
     let mut topic = column(0, UTF8, &[Some("persistent://a/b/c")]);
     topic.flags = CONSTANT | ALL_PRESENT;

@@ -5,9 +5,10 @@
 use std::borrow::Cow;
 use std::io::Read;
 
+use fancy_regex::Regex;
 use flate2::read::GzDecoder;
-use regex::Regex;
 use serde_json::Value;
+use url::Url;
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export};
 
 /// What is looked for.
@@ -66,7 +67,11 @@ fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
 /// Whether any text in the value matches.
 fn holds(value: &Value, pattern: &Regex) -> bool {
     match value {
-        Value::String(text) => pattern.is_match(text),
+        Value::String(text) => {
+            // An address counts as browsers write it.
+            let text = Url::parse(text).map_or(Cow::Borrowed(text.as_str()), |url| Cow::Owned(url.into()));
+            pattern.is_match(&text).is_ok_and(|matches| matches)
+        }
         Value::Array(values) => values.iter().any(|value| holds(value, pattern)),
         Value::Object(values) => values.values().any(|value| holds(value, pattern)),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,

@@ -50,6 +50,18 @@ fn a_threshold_means_the_same_however_it_is_set() {
 }
 
 #[test]
+fn time_alone_offloads_a_ledger_and_then_drops_its_copy() {
+    let weir = home().start();
+    for (under, value) in [("offloadThresholdInSeconds", 1), ("offloadDeletionLagMs", 500)] {
+        assert_eq!(weir.put(&format!("{NAMESPACE}/{under}"), &json!(value)).status, 204, "{under}");
+    }
+    publish(&weir, TOPIC, 0..25);
+    until_offloaded(&weir, TOPIC, &[true, true, false]);
+    until_only_objects_are_left(&weir, 2);
+    assert_eq!(read(&weir, TOPIC, 25), (0..25).collect::<Vec<_>>());
+}
+
+#[test]
 fn policies_are_kept_and_shown_as_pulsar_shows_them() {
     let weir = home().start();
     publish(&weir, TOPIC, 0..1);

@@ -1,6 +1,6 @@
 //! A real S3 server: it is slow, fails half way, is started again; and never are its credentials told.
 
-use weir_tests::s3::{BUCKET, Line, S3, SECRET, offload_to};
+use weir_tests::s3::{BUCKET, KEY, Line, S3, SECRET, offload_to};
 
 use super::*;
 
@@ -83,6 +83,14 @@ fn what_an_s3_server_keeps_is_read_after_its_restart() {
     let log = weir.log().join("\n");
     assert!(log.contains("SignatureDoesNotMatch") && !log.contains("wrong-and-secret"), "{log}");
     assert!(folder.path().join(BUCKET).is_dir());
+
+    // Those of a file count before those of the environment, which are still wrong.
+    let file = weir.home().folder().join("credentials");
+    std::fs::write(&file, format!("AWS_ACCESS_KEY_ID={KEY}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")).unwrap();
+    let weir = weir.kill().set(&format!("offload.credentials-file={}", file.display())).start();
+    assert_eq!(read(&weir, TOPIC, 15), (0..15).collect::<Vec<_>>());
+    until_only_objects_are_left(&weir, 1);
+    assert!(offloaded(&weir, TOPIC)[0] && !weir.log().join("\n").contains(SECRET));
 }
 
 /// Bytes that do not pack.

@@ -46,8 +46,8 @@ impl Window {
 
     fn acknowledge_up_to(&mut self, seat: u64, by: NameHash, ack: &Ack) {
         let position = ack.position;
-        let begins =
-            (position.entry == u64::MAX).then_some(Position { ledger: position.ledger + 1, entry: 0 });
+        let begins = (position.entry == u64::MAX)
+            .then_some(Position { ledger: position.ledger.saturating_add(1), entry: 0 });
         // Of a batch that begins a ledger, and is done in part, clients name what lies before it.
         let named = match self.open.get(&begins.unwrap_or(position)) {
             Some(Open { sent: Some(_), sent_at, .. }) => Named::Sent(*sent_at),

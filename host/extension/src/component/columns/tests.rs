@@ -26,15 +26,16 @@ fn read(batch: &[u8]) -> Vec<(usize, u8, Vec<Read>)> {
         assert!([presence, offsets, data].iter().all(|section| section % 8 == 0), "padded");
         assert!(!all || presence == 0);
         let cell = |row: usize| {
-            if !all && batch[presence + row / 8] >> (row % 8) & 1 == 0 {
-                return Read::Missing;
-            }
+            let is_missing = !all && batch[presence + row / 8] >> (row % 8) & 1 == 0;
             let row = if constant { 0 } else { row };
-            if kind == 3 {
-                return Read::Number(i64::from_le_bytes(batch[data + 8 * row..][..8].try_into().unwrap()));
-            }
-            let [start, end] = [row, row + 1].map(|place| u32_at(batch, offsets + 4 * place));
-            Read::Bytes(batch[data + start..data + end].to_vec())
+            let read = if kind == 3 {
+                Read::Number(i64::from_le_bytes(batch[data + 8 * row..][..8].try_into().unwrap()))
+            } else {
+                let [start, end] = [row, row + 1].map(|place| u32_at(batch, offsets + 4 * place));
+                Read::Bytes(batch[data + start..data + end].to_vec())
+            };
+            assert!(!is_missing || [Read::Number(0), text("")].contains(&read), "missing, and {read:?}");
+            if is_missing { Read::Missing } else { read }
         };
         (u32_at(batch, at) & 0xffff, kind, (0..n).map(cell).collect())
     };

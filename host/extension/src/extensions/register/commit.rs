@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 use serde_json::Value;
 use tracing::{info, warn};
 
-use super::super::durable::Taken;
+use super::super::durable::{Staged, Taken};
 use super::super::errors::{ConfigError, RegisterError};
 use super::super::groups::KEPT_VERSIONS;
 use super::super::info::Registered;
@@ -31,6 +31,7 @@ impl Extensions {
         arrival: &Arrival,
         form: Form,
         version: &Arc<Version>,
+        staged: Option<Staged>,
     ) -> Result<Registered, RegisterError> {
         let Arrival { bytes, checksums, origin, .. } = arrival;
         let description = version.description();
@@ -43,11 +44,6 @@ impl Extensions {
         }
         self.check_reference(version)?;
         self.check_room(&key, checksums)?;
-        // What another group has registered, and is open, is on disk.
-        let staged = match self.held(&key, &checksums.sha256) {
-            Some(_) => None,
-            None => Some(door.store.stage(&checksums.sha256, bytes).map_err(RegisterError::Store)?),
-        };
         for _ in 0..MAX_ATTEMPTS {
             let set = self.config_set(&self.books.lock(), &key);
             let config = arrival.config.clone().or_else(|| set.clone());

@@ -105,22 +105,18 @@ fn wait_for_room(store: &Store, most: u64) {
 
 #[test]
 fn what_is_deleted_gives_its_room_back() {
-    const ENTRY: usize = 100_000;
+    // One by one and small, or the engine would not get them.
+    const ENTRY: usize = 16_000;
     let folder = folder();
     let store = open_rolling(&folder, 20);
     let first_of_ledger: Vec<Position> = (0..10)
         .map(|_| {
-            let (sender, answers) = unbounded();
-            (0..20).for_each(|_| send(&*store.entries(), A, &noise(ENTRY), 1, &sender));
-            let first = wait(&answers).unwrap();
-            for _ in 1..20 {
-                wait(&answers).unwrap();
-            }
+            let [first, ..] = [(); 20].map(|()| append(&store, A, &noise(ENTRY), 1).unwrap());
             flush(&store);
             first
         })
         .collect();
-    let (ledger, most) = (20 * ENTRY as u64, |ledgers: u64| ledgers * 20 * ENTRY as u64 + 1_000_000);
+    let (ledger, most) = (20 * ENTRY as u64, |ledgers: u64| (ledgers * 20 + 10) * ENTRY as u64);
     assert!(store.log.disk.read(|engine| Ok(engine.entries.disk_space())).unwrap() > 10 * ledger);
     assert!(store.entries().trim(A, first_of_ledger[7].ledger, &|| true).unwrap());
     wait_for_room(&store, most(3));

@@ -4,17 +4,29 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Append { topic: u64, sizes: Vec<u8> },
-    Read { topic: u64, from: usize, entries: usize, bytes: usize },
+    /// Large ones go into files.
+    Append {
+        topic: u64,
+        sizes: Vec<u8>,
+        times: usize,
+    },
+    Read {
+        topic: u64,
+        from: usize,
+        entries: usize,
+        bytes: usize,
+    },
     Reopen,
-    Delete { topic: u64 },
+    Delete {
+        topic: u64,
+    },
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let topic = 0_u64..3;
     let step = prop_oneof![
-        6 => (topic.clone(), proptest::collection::vec(any::<u8>(), 1..20))
-            .prop_map(|(topic, sizes)| Step::Append { topic, sizes }),
+        6 => (topic.clone(), proptest::collection::vec(any::<u8>(), 1..20), prop::sample::select(vec![1, 400]))
+            .prop_map(|(topic, sizes, times)| Step::Append { topic, sizes, times }),
         4 => (topic.clone(), 0_usize..60, 0_usize..30, 0_usize..2_000)
             .prop_map(|(topic, from, entries, bytes)| Step::Read { topic, from, entries, bytes }),
         1 => Just(Step::Reopen),
@@ -41,22 +53,24 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn does_what_a_list_in_memory_does(steps in steps()) {
+    fn does_what_a_list_in_memory_does(steps in steps(), sync_appends: bool) {
         let folder = folder();
-        let mut store = open_rolling(&folder, 7);
+        let open = || open_so(&folder, Options { max_entries_per_ledger: 7, sync_appends });
+        let mut store = open();
         // Names as a broker has them: a deleted one comes back under a new number.
         let mut topics = [TopicId(0), TopicId(1), TopicId(2)];
         let mut model: BTreeMap<TopicId, Vec<StoredEntry>> = BTreeMap::new();
         let mut written = 0_u8;
         for step in steps {
             match step {
-                Step::Append { topic, sizes } => {
+                Step::Append { topic, sizes, times } => {
                     let topic = topics[topic as usize];
                     let (sender, answers) = unbounded();
                     let mut entries = Vec::new();
                     for size in sizes {
                         written = written.wrapping_add(1);
-                        let (bytes, messages) = (Bytes::from(vec![written; size.into()]), u32::from(size) + 1);
+                        let bytes = Bytes::from(vec![written; usize::from(size) * times]);
+                        let messages = u32::from(size) + 1;
                         send(&*store.entries(), topic, &bytes, messages, &sender);
                         entries.push((bytes, messages));
                     }
@@ -81,7 +95,7 @@ proptest! {
                 }
                 Step::Reopen => {
                     drop(store);
-                    store = open_rolling(&folder, 7);
+                    store = open();
                 }
                 Step::Delete { topic } => {
                     let slot = &mut topics[topic as usize];

@@ -115,7 +115,7 @@ pub(super) fn frame(metadata: &[u8], payload: &[u8]) -> Bytes {
     entry.put_u32(metadata.len() as u32);
     entry.put_slice(metadata);
     entry.put_slice(payload);
-    let checksum = crc32c::crc32c(&entry[CHECKSUM_LEN..]);
+    let checksum = crc_fast::crc32_iscsi(&entry[CHECKSUM_LEN..]);
     entry[2..CHECKSUM_LEN].copy_from_slice(&checksum.to_be_bytes());
     entry.freeze()
 }

@@ -181,7 +181,7 @@ fn usual_property(bytes: &[u8]) -> Option<(Range<usize>, Range<usize>)> {
     let (name, rest) = rest.split_at_checked(usize::from(*name_len))?;
     let [VALUE, value_len @ 0..0x80, value @ ..] = rest else { return None };
     // What stands around the texts is ASCII: so all of it is UTF-8 exactly if both of them are.
-    if value.len() != usize::from(*value_len) || std::str::from_utf8(bytes).is_err() {
+    if value.len() != usize::from(*value_len) || !(bytes.is_ascii() || std::str::from_utf8(bytes).is_ok()) {
         return None;
     }
     let name = 2..2 + name.len();

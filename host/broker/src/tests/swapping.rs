@@ -1,0 +1,69 @@
+//! A filter is swapped or unbound while a client has a part of a batch: what was said of that batch stands, and its
+//! acknowledgement is about what was delivered.
+
+use weir_extension::{Broke, Builtin, Cell, ClassName, Field, MessageFilter, Verdict};
+use weir_filter::OnFailure;
+
+use super::rig::*;
+use crate::*;
+
+/// Accepts `no…`, and nothing else.
+struct Contrary;
+
+impl MessageFilter for Contrary {
+    fn judge(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), Broke> {
+        verdicts.extend(rows.iter().map(|row| match messages.cell(*row, 0) {
+            Cell::Bytes(text) if text.starts_with(b"no") => Verdict::Accept,
+            _ => Verdict::Reject,
+        }));
+        Ok(())
+    }
+}
+
+/// `afterwards` is what comes of the batch `no2`, `d` once the change is made.
+async fn check(change: impl AsyncFn(&Rig), afterwards: &[&str]) {
+    for kind in [SubscriptionType::Exclusive, SubscriptionType::Shared] {
+        for (unacked, left) in [(None, vec![]), (Some(vec![0, 2]), vec!["a", "c"])] {
+            let (rig, topic) = filtered(OnFailure::Withhold).await;
+            let position = publish(&topic, [batch(&["no0", "a", "no1", "b", "c"])]).await[0];
+            let mut client = Client::new(&topic, kind, 100).await;
+            assert_eq!(texts(&client.next().await.entry), ["a", "b", "c"]);
+            change(&rig).await;
+            client.ack(position, unacked).await;
+            assert_eq!(until(&topic, |_| true).await.msg_backlog, left.len() as u64, "{kind:?}");
+
+            client.consumer.redeliver(None);
+            if !left.is_empty() {
+                assert_eq!(client.read(1).await, left, "{kind:?}");
+            }
+            // Whatever else came again would come before this.
+            publish(&topic, [batch(&["no2", "d"])]).await;
+            assert_eq!(client.read(1).await, afterwards, "{kind:?}, after {left:?}");
+            let stats = until(&topic, |_| true).await;
+            assert_eq!((stats.msg_backlog, stats.unacked_messages), (0, 0), "{kind:?}, after {left:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_of_a_batch_is_acknowledged_after_its_filter_was_swapped() {
+    let swap = async |rig: &Rig| {
+        let class = ClassName::new("test.Words").unwrap();
+        rig.extensions.put_builtin(Builtin::filter(class, vec![Field::Payload], |_| Ok(Box::new(Contrary))));
+    };
+    check(swap, &["no2"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_of_a_batch_is_acknowledged_after_its_filter_was_unbound() {
+    let unbind = async |rig: &Rig| {
+        let target = Target::Topic(TopicName::new("t").unwrap());
+        rig.broker.remove_binding(&target, Some("s")).await.unwrap();
+    };
+    check(unbind, &["no2", "d"]).await;
+}
