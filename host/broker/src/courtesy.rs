@@ -2,7 +2,7 @@
 //!
 //! A message passes half a dozen threads on its way, and the system lets each of them wait until a busy one has used up its
 //! slice of some milliseconds. A lower priority would mend that, and leave filters nothing of a busy machine. So a scan
-//! gives way by itself every fifty microseconds or so; but not to those who are as busy as it is.
+//! gives way by itself every few dozen KiB; but not to those who are as busy as it is.
 
 use std::cell::Cell;
 use std::thread;

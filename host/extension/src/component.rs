@@ -103,7 +103,7 @@ impl Runtime {
             .epoch_interruption(true)
             // A backtrace names functions of the guest, and stripped guests have none.
             .wasm_backtrace_max_frames(None)
-            // Only backtraces would read it, and it is a fifth of what is compiled.
+            // Only backtraces would read it.
             .generate_address_map(false);
         Engine::new(&config)
     }

@@ -144,7 +144,7 @@ impl WantedProperty {
     }
 
     /// Appends cells as long as messages are alike, as those of one producer mostly are: the property lies in the same place,
-    /// and is as long. Such a loop calls nothing, and takes two thirds of the time.
+    /// and is as long. Such a loop calls nothing.
     #[inline(never)]
     fn fill_alike<'a, const N: usize, P: Properties<'a>>(
         &self,
