@@ -44,6 +44,8 @@ pub mod kind {
     pub const PING: u64 = 18;
     /// PONG.
     pub const PONG: u64 = 19;
+    /// REDELIVER_UNACKNOWLEDGED_MESSAGES.
+    pub const REDELIVER: u64 = 20;
     /// PARTITIONED_METADATA.
     pub const PARTITIONED_METADATA: u64 = 21;
     /// PARTITIONED_METADATA_RESPONSE.

@@ -148,6 +148,8 @@ pub struct ConsumerOptions {
     /// The hashes of keys that it wants on a key-shared subscription: at least one range, none of them another's.
     /// `None`: the broker shares the keys.
     pub key_ranges: Option<KeyRanges>,
+    /// See [`Delivery::consumer_epoch`]; `None` if its client counts none.
+    pub consumer_epoch: Option<u64>,
     /// The share of its connection ([`Broker::share`](crate::Broker::share)).
     pub share: Share,
 }

@@ -8,6 +8,7 @@ use weir_wire::pulsar::command::{
 };
 
 use super::connection::{Connection, Ended};
+use super::consumer::NO_EPOCH;
 use super::errors::Refused;
 use super::frames;
 
@@ -68,7 +69,11 @@ impl Connection<'_> {
         let Some(consuming) = self.consumers.get(&request.consumer_id) else { return };
         let position = |id: &MessageIdData| Position { ledger: id.ledger_id, entry: id.entry_id };
         let positions: Vec<Position> = request.message_ids.iter().map(position).collect();
-        consuming.consumer.redeliver((!positions.is_empty()).then_some(&positions[..]));
+        match request.consumer_epoch {
+            _ if !positions.is_empty() => consuming.consumer.redeliver(Some(&positions)),
+            None | Some(NO_EPOCH) => consuming.consumer.redeliver(None),
+            Some(epoch) => consuming.consumer.begin_epoch(epoch),
+        }
     }
 }
 

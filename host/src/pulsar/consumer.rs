@@ -26,6 +26,9 @@ use super::producer::too_many;
 use super::schema;
 use crate::metrics::Metrics;
 
+/// What a client that counts no epochs may send for one: −1.
+pub(super) const NO_EPOCH: u64 = u64::MAX;
+
 /// A consumer of this connection.
 pub(super) struct Consuming {
     pub(super) consumer: Consumer,
@@ -143,6 +146,7 @@ impl Connection<'_> {
             any_schema,
             priority,
             key_ranges,
+            consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
             share: self.share.clone(),
         };
         let (consumer, deliveries) = topic.subscribe(options).await?;
@@ -326,7 +330,7 @@ impl Sending {
                 ..MessageIdData::default()
             },
             redelivery_count: (delivery.redelivery_count > 0).then_some(delivery.redelivery_count),
-            ..CommandMessage::default()
+            consumer_epoch: delivery.consumer_epoch,
         };
         self.metrics.delivered_messages.inc_by(u64::from(delivery.messages));
         self.metrics.delivered_bytes.inc_by(delivery.entry.len() as u64);

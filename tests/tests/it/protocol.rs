@@ -303,3 +303,22 @@ fn a_replicated_subscription_is_refused_and_the_connection_goes_on() {
     // Several stock clients always send the field, as false.
     assert_eq!(subscribe(8, 0).kind, kind::SUCCESS);
 }
+
+/// By it a client tells what was on its way when it asked for everything again.
+#[test]
+fn messages_carry_the_epoch_of_their_consumer() {
+    const TOPIC: &str = "persistent://public/default/epochs";
+    let weir = Home::new().start();
+    let mut client = Connection::open(weir.pulsar);
+    assert_eq!(client.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
+    assert_eq!(client.publish(1, 0, &entry("p", 0, &[], b"a")).kind, kind::SEND_RECEIPT);
+    let exclusive = Fields::new().bytes(1, TOPIC).bytes(2, "s").int(3, 0).int(4, 2).int(5, 2).int(13, 1);
+    client.send(kind::SUBSCRIBE, exclusive.int(19, 7));
+    client.read_kind(kind::SUCCESS);
+    client.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
+    assert_eq!(client.read_kind(kind::MESSAGE).body.int(5), Some(7));
+    for (said, expected) in [(8, 8), (3, 8), (u64::MAX, 8)] {
+        client.send(kind::REDELIVER, Fields::new().int(1, 2).int(3, said));
+        assert_eq!(client.read_kind(kind::MESSAGE).body.int(5), Some(expected));
+    }
+}

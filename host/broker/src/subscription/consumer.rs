@@ -22,6 +22,10 @@ pub struct Delivery {
     pub position: Position,
     /// How often its consumer asked for it to be delivered again.
     pub redelivery_count: u32,
+    /// What its client had counted to when it last asked for everything again. It drops what was on its way then, which
+    /// would come out of order: a cumulative acknowledgement of that would cover messages that it has thrown away.
+    /// `None` where consumers share. Source: Pulsar `CommandMessage.consumer_epoch`.
+    pub consumer_epoch: Option<u64>,
     /// The producer's bytes; or, if part of its batch is rejected, waiting or acknowledged, the batch
     /// rewritten to the other messages.
     pub entry: Bytes,
@@ -171,6 +175,12 @@ impl Consumer {
     /// it is always all, so that their order is kept.
     pub fn redeliver(&self, positions: Option<&[Position]>) {
         self.subscription.window.lock().redeliver(self.id, positions);
+        self.subscription.wake.notify_one();
+    }
+
+    /// Asks for all that is not acknowledged again, under another [epoch](Delivery::consumer_epoch).
+    pub fn begin_epoch(&self, epoch: u64) {
+        self.subscription.window.lock().begin_epoch(self.id, epoch);
         self.subscription.wake.notify_one();
     }
 

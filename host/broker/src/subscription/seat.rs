@@ -36,6 +36,8 @@ pub(crate) struct Seat {
     pub name: NameHash,
     /// It acknowledges single messages of batches, so that it knows which of them are acknowledged.
     pub is_by_index: bool,
+    /// See [`Delivery::consumer_epoch`].
+    pub epoch: Option<u64>,
     pub since: SystemTime,
     pub any_schema: bool,
     /// The lower, the better; on failover subscriptions.
@@ -67,6 +69,7 @@ impl Seat {
             name: NameHash::of(&options.consumer_name),
             is_by_index: false,
             who: Arc::new(Who { name: options.consumer_name, metadata: options.metadata }),
+            epoch: options.consumer_epoch,
             since: SystemTime::now(),
             any_schema: options.any_schema,
             priority: options.priority,

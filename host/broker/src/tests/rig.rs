@@ -483,6 +483,7 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         any_schema: false,
         priority: 0,
         key_ranges: None,
+        consumer_epoch: None,
         share: Budget::new(usize::MAX, usize::MAX, 1 << 20).share(),
     }
 }

@@ -123,6 +123,14 @@ impl Window {
         }
     }
 
+    /// Takes back all that is out at a consumer; what goes to it from now on is of this epoch.
+    pub(crate) fn begin_epoch(&mut self, id: u64, epoch: u64) {
+        if let Some(seat) = self.seats.get_mut(&id) {
+            seat.epoch = seat.epoch.max(Some(epoch));
+        }
+        self.redeliver(id, None);
+    }
+
     pub(super) fn take_back(&mut self, position: Position, asked: bool) {
         let Some(open) = self.open.get_mut(&position) else { return };
         let Place::Out { queued, .. } = open.place else { return };

@@ -218,6 +218,7 @@ impl Window {
     fn hand_to(&mut self, id: u64, position: Position, prepared: Prepared) {
         let Prepared { parcel, held, .. } = prepared;
         self.last_served = id;
+        let is_shared = self.is_shared();
         let (Some(open), Some(seat)) = (self.open.get_mut(&position), self.seats.get_mut(&id)) else {
             return;
         };
@@ -238,6 +239,7 @@ impl Window {
         seat.push(Delivery {
             position,
             redelivery_count: open.redeliveries,
+            consumer_epoch: seat.epoch.filter(|_| !is_shared),
             entry: parcel.bytes,
             messages: shown.unwrap_or(messages),
             left,
