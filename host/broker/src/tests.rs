@@ -14,6 +14,7 @@ mod offering;
 mod passing;
 mod pieces;
 mod producers;
+mod put_off;
 mod quarantine;
 mod rig;
 mod schemas;

@@ -51,7 +51,7 @@ impl Cause {
     /// Of a message that has waited too often; `None` if it waits for its time only.
     pub(crate) fn to_set_aside(wait: &Wait) -> Option<Self> {
         match wait {
-            Wait::Early(_) | Wait::Unasked(_) => None,
+            Wait::Early(_) | Wait::Unasked(_) | Wait::Behind => None,
             Wait::Reschedule(_, by) => Some(Self::PutOff(by.clone())),
             Wait::Withhold(cause) | Wait::Aside(cause) => Some(cause.clone()),
         }

@@ -436,7 +436,16 @@ impl Batch {
             task.entry.messages = count(length);
         }
         let (mut kept, mut waits) = (0, Vec::new());
+        let is_waiting = |outcome: &Outcome| matches!(outcome, Outcome::Reschedule(_) | Outcome::Withhold(_));
+        let is_accepted = |outcome: &Outcome| matches!(outcome, Outcome::Accept | Outcome::Deliver(_));
+        let first_waiting = if task.keeps_order { outcomes.iter().position(is_waiting) } else { None };
+        let is_behind = |nth| first_waiting.is_some_and(|first| nth > first);
         for (nth, (outcome, by)) in outcomes.iter().zip(by).enumerate() {
+            if is_behind(nth) && is_accepted(outcome) {
+                // It is counted when it is judged for good.
+                waits.extend(part.shape.original(count(nth)).map(|index| (index, Wait::Behind)));
+                continue;
+            }
             self.tally.count(outcome);
             let wait = match outcome {
                 Outcome::Accept | Outcome::Deliver(_) => {
@@ -461,8 +470,8 @@ impl Batch {
                 is_uncut: false,
             }),
             _ => {
-                let is_kept = |outcome: &Outcome| matches!(outcome, Outcome::Accept | Outcome::Deliver(_));
-                let keep: Vec<bool> = outcomes.iter().map(is_kept).collect();
+                let is_kept = |(nth, outcome)| is_accepted(outcome) && !is_behind(nth);
+                let keep: Vec<bool> = outcomes.iter().enumerate().map(is_kept).collect();
                 let originals = (0..count(length)).filter(|nth| keep[*nth as usize]);
                 let shape = Indexes::These(originals.filter_map(|nth| part.shape.original(nth)).collect());
                 match part.opened.keep(&keep) {

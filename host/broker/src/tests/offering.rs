@@ -339,3 +339,22 @@ async fn filters_read_what_is_said_of_a_subscription() {
     let said = rig.topic("t").await.subscription_properties("s").unwrap();
     assert!(said.is_empty(), "they went with the one that had them");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn where_nobody_else_could_have_it_tries_count_but_not_those_for_newcomers() {
+    let rig = Rig::with(3, 100).await;
+    rig.broker.put_binding(binding("t", "test.Regions", OnFailure::Withhold)).await.unwrap();
+    let topic = rig.topic("t").await;
+    publish(&topic, [single("east 1"), single("any tired")]).await;
+    let come = async || Client::with(&topic, of("west", SubscriptionType::Failover), 100).await;
+    let mut active = come().await;
+    active.next().await;
+    active.consumer.redeliver(None);
+    let mut stats =
+        until(&topic, |stats| (stats.filter.quarantined_now, stats.filter.rescheduled_now) == (1, 1)).await;
+    for _ in 0..5 {
+        let (before, _standby) = (stats.filter.rescheduled, come().await);
+        stats = until(&topic, |stats| stats.filter.rescheduled > before).await;
+        assert_eq!(stats.filter.quarantined_now, 1);
+    }
+}

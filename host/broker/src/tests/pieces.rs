@@ -164,3 +164,15 @@ async fn a_message_is_set_aside_as_a_whole() {
     let stats = until(&topic, |stats| stats.filter.quarantined_now == 3).await;
     assert_eq!(stats.msg_backlog, 0);
 }
+
+/// A client throws away a message whose pieces come minutes apart.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_pieces_come_when_the_first_one_comes_before_its_time() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let pieces = ["tomorrow|a 1/3", "|a 2/3", "|a 3/3"];
+    publish(&topic, pieces.map(piece)).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    until(&topic, |stats| stats.filter.rescheduled_now == 3).await;
+    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    assert_eq!(client.read(3).await, pieces);
+}

@@ -4,7 +4,8 @@
 //! to be delivered, then each
 //! message as a length (four bytes, big-endian) and its text. An entry of `huge` claims to unpack to 4 MiB.
 //! The filter goes by the text: `no…` is
-//! rejected, `later…` is rescheduled the first time it is judged, `never…` each time and at once, `bad…` breaks it
+//! rejected, `later…` is rescheduled the first time it is judged, `never…` each time and at once, `tomorrow…` for a day,
+//! `bad…` breaks it
 //! always, `sick…` the first time, and `hang…` holds it until it is let go; `slow…` takes it its time, and only so many
 //! of them are through before the deadline of a call; everything else is accepted.
 
@@ -269,6 +270,7 @@ impl MessageFilter for Words {
                     Verdict::Reschedule(Delay::from_millis(PAUSE_MILLIS))
                 }
                 _ if text.starts_with("never") => Verdict::Reschedule(Delay::from_millis(0)),
+                _ if text.starts_with("tomorrow") => Verdict::Reschedule(Delay::from_millis(86_400_000)),
                 _ if text.starts_with("hang") => {
                     drop(seen);
                     self.judged.hold();

@@ -1,5 +1,6 @@
 //! What clients acknowledge: of what they were delivered, and in the shape in which they were.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use weir_store::Position;
@@ -150,7 +151,7 @@ impl Window {
             left.retain(|index| *index < open.messages && open.left.contains(*index));
             left.sort_unstable();
             left.dedup();
-            let unacked: Vec<u32> = unacked.iter().filter_map(|nth| sent.shape.original(*nth)).collect();
+            let unacked: BTreeSet<u32> = unacked.iter().filter_map(|nth| sent.shape.original(*nth)).collect();
             let shape = sent.shape.clone();
             // It has its copy still, and may say more of it.
             self.leave_only(None, ack.position, Indexes::These(left.into()));
@@ -208,7 +209,7 @@ impl Window {
         if let Some(open) = self.open.get_mut(&position) {
             open.in_doubt.end_one(by);
             if matches!(open.place, Place::Out { queued: false, .. }) {
-                self.take_back(position, true);
+                self.take_back(position, false);
             }
         }
     }

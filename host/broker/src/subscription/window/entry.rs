@@ -69,6 +69,8 @@ pub(crate) struct Task {
     pub rest: Rest,
     /// The shape in which clients have it; what is left of it goes out in the same, if it need not be judged.
     pub shape: Option<Indexes>,
+    /// None of its messages goes past one that waits: consumers share by key.
+    pub keeps_order: bool,
 }
 
 impl Task {
@@ -77,7 +79,17 @@ impl Task {
     pub(crate) fn for_people(entry: StoredEntry, these: Indexes, rest: Rest) -> Self {
         let broke_before = (0..entry.messages).collect();
         let (want, offered) = (Want::Judge(these), Offered::default());
-        Self { entry, opened: None, previous: None, want, broke_before, offered, rest, shape: None }
+        Self {
+            entry,
+            opened: None,
+            previous: None,
+            want,
+            broke_before,
+            offered,
+            rest,
+            shape: None,
+            keeps_order: false,
+        }
     }
 }
 
@@ -168,6 +180,8 @@ pub(crate) enum Wait {
     Aside(Cause),
     /// It was not judged: nobody could be offered it, or some of its message is still to come.
     Unasked(Duration),
+    /// It was accepted, and lies behind one of its batch that waits: see [`Task::keeps_order`].
+    Behind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,8 +272,8 @@ impl Open {
     /// Whether something that was to be judged is neither accepted nor waiting any more.
     pub(super) fn has_lost_some_of(&self, want: &Want) -> bool {
         let Want::Judge(Indexes::These(these)) = want else { return false };
-        let waits = |index| self.waiting.iter().any(|waiting| waiting.index == index);
-        !these.iter().all(|index| self.left.contains(*index) || waits(*index))
+        let waiting: BTreeSet<u32> = self.waiting.iter().map(|waiting| waiting.index).collect();
+        !these.iter().all(|index| self.left.contains(*index) || waiting.contains(index))
     }
 
     /// These are accepted, and no others.
@@ -267,9 +281,12 @@ impl Open {
         self.left = accepted.cloned().unwrap_or(Indexes::These(Arc::default()));
         let Some(sent) = &self.sent else { return };
         let knows = |index: u32| sent.shape.contains(index);
-        if self.copies.count() > 0
-            && !(0..self.messages).filter(|index| self.left.contains(*index)).all(knows)
-        {
+        let left = || (0..self.messages).filter(|index| self.left.contains(*index));
+        if !self.left.is_empty() && !left().any(knows) {
+            // It was others that were asked for again.
+            self.redeliveries = 0;
+        }
+        if self.copies.count() > 0 && !left().all(knows) {
             // Who acknowledges a copy that was sent before has not seen all of them.
             self.in_doubt.take(&mut self.copies);
             self.is_later_part = true;

@@ -183,6 +183,13 @@ impl Keys {
         });
     }
 
+    /// A part of one that was sent still waits: those behind it do, too.
+    pub(super) fn hold_up(&mut self, position: Position) {
+        self.change(position, |line| {
+            line.waiting.insert(position);
+        });
+    }
+
     /// The consumer has it no more.
     pub(super) fn take_back(&mut self, position: Position) {
         self.change(position, |line| {

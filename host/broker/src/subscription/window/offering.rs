@@ -3,7 +3,8 @@
 //! An entry is offered to whoever would get it: the only one, the owner of its key, or each in its turn. If that one cannot
 //! take it after all and another can, it is judged once more, for that one. On a shared subscription a filter that puts a
 //! message off says *not this one*: the next one is offered it at once, and only when all have been the message waits. It is
-//! never set aside for that, and a consumer that comes is offered it.
+//! never set aside for that, and a consumer that comes is offered it. On other subscriptions nobody else could have it, and its
+//! tries count.
 //!
 //! Growth: a message that nobody is to have is judged once for each consumer between two of its pauses, and remembers them
 //! meanwhile. A consumer that comes costs a look at all open entries where any is put off.
@@ -102,7 +103,12 @@ impl Window {
         let (now, mut waiting) = (Instant::now(), Vec::new());
         for (position, open) in &mut self.open {
             if !open.declined.is_empty() && matches!(open.place, Place::Waiting(_)) {
-                open.waiting.iter_mut().filter(|one| one.broke == 0).for_each(|one| one.until = now);
+                // By key, none goes past one that a filter broke on.
+                for one in open.waiting.iter_mut().filter(|one| one.broke == 0 || self.keys.is_some()) {
+                    // A try before its time does not count.
+                    one.tries = one.tries.saturating_sub(u32::from(one.until > now));
+                    one.until = now;
+                }
                 waiting.push(*position);
             }
         }

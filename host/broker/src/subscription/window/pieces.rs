@@ -14,7 +14,7 @@ use weir_store::Position;
 use super::super::aside::Cause;
 use super::super::judging;
 use super::super::seat::Seat;
-use super::{Judged, Place, Task, Wait, Want, Window};
+use super::{Judged, Open, Place, Task, Wait, Want, Window};
 use crate::decoder::{MessageHash, Piece};
 
 /// Of so many messages whose last piece has not come yet it is known what was said; of one more, the oldest is forgotten.
@@ -202,6 +202,20 @@ impl Window {
         let is_prepared = |other: &Position| *other > position && self.prepared.contains_key(other);
         let later: Vec<Position> = self.pieces.others(position).filter(is_prepared).collect();
         later.into_iter().for_each(|other| self.put(other, Place::Ready));
+    }
+
+    /// A piece has been judged again, maybe before its time: if it waits no more, nor do those behind it.
+    pub(super) fn wake_later(&mut self, position: Position, now: Instant) {
+        if self.open.get(&position).is_none_or(|open| !open.waiting.is_empty()) {
+            return;
+        }
+        let later: Vec<Position> = self.pieces.others(position).filter(|other| *other > position).collect();
+        for other in later {
+            if let Some(open @ Open { place: Place::Waiting(_), .. }) = self.open.get_mut(&other) {
+                open.waiting.iter_mut().for_each(|waiting| waiting.until = now);
+                self.put(other, Place::Ready);
+            }
+        }
     }
 
     /// Who may get an entry that was read.

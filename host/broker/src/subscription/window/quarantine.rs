@@ -15,6 +15,9 @@ use super::numbering::Numbering;
 use super::{Indexes, Open, Place, Waiting, Window};
 use crate::stats::PausedStats;
 
+/// With so many messages waiting to be judged again, nothing new is read.
+const MAX_RESCHEDULED: usize = 100_000;
+
 impl super::Limits {
     /// Whether it has been tried often enough.
     pub(super) fn is_due(&self, waiting: &Waiting) -> bool {
@@ -125,6 +128,11 @@ impl Window {
         if self.withheld >= withheld {
             return Some(format!(
                 "{withheld} messages are withheld, as many as may be (broker.max-withheld): filters break on them"
+            ));
+        }
+        if self.rescheduled >= MAX_RESCHEDULED {
+            return Some(format!(
+                "{MAX_RESCHEDULED} messages are put off by filters or producers, or wait behind such a one: as many as may be"
             ));
         }
         match self.overdue {

@@ -15,8 +15,8 @@ use super::copies::Copies;
 use super::numbering::Numbering;
 use super::pieces::Said;
 use super::{
-    Began, Indexes, Judged, Keys, Limits, Offered, Open, Pause, Pieces, Place, Prepared, SentBefore, Task,
-    Wait, Waiting, Want, Window, Work, offering,
+    Began, Indexes, Judged, Keys, Limits, Offered, Open, Pause, Pieces, Place, Prepared, SentBefore,
+    SubscriptionType, Task, Wait, Waiting, Want, Window, Work, offering,
 };
 use crate::budget::{Held, cost};
 use crate::stats::FilterStats;
@@ -39,9 +39,6 @@ const ROOM_POLL: Duration = Duration::from_millis(50);
 /// Where filters reject nearly all, a read takes up to so many times as many entries: of a small batch most of the time
 /// would go into handing it on.
 const MAX_REACH: usize = 4;
-
-/// With so many messages waiting to be judged again, nothing new is read.
-const MAX_RESCHEDULED: usize = 100_000;
 
 /// The longest time that a filter may put a message off.
 const MAX_RESCHEDULE: Duration = Duration::from_secs(24 * 60 * 60);
@@ -84,7 +81,6 @@ impl Window {
         let full = holds
             || self.open.len() >= MAX_OPEN_ENTRIES
             || self.open_messages >= MAX_OPEN_MESSAGES
-            || self.rescheduled >= MAX_RESCHEDULED
             || (self.shares_by_key() && self.ready.len() + self.prepared.len() >= MAX_AHEAD);
         let reads = is_behind && !full;
         if let Some((from, max_entries)) = self.replay_run()
@@ -161,6 +157,7 @@ impl Window {
                     offered,
                     rest: Rest::None,
                     shape: None,
+                    keeps_order: self.shares_by_key(),
                 });
             }
             previous = Some(position);
@@ -217,8 +214,18 @@ impl Window {
                 keys.learn(position);
             }
             self.put(position, Place::Busy);
-            let (opened, rest) = (None, Rest::None);
-            tasks.push(Task { entry, opened, previous, want, broke_before, offered, rest, shape });
+            let (opened, rest, keeps_order) = (None, Rest::None, self.shares_by_key());
+            tasks.push(Task {
+                entry,
+                opened,
+                previous,
+                want,
+                broke_before,
+                offered,
+                rest,
+                shape,
+                keeps_order,
+            });
         }
         tasks
     }
@@ -313,7 +320,8 @@ impl Window {
             }
             Want::Judge(_) => {
                 let is_for_the_next = offering::is_for_the_next(self.kind, &self.seats, open, &judged);
-                let before = std::mem::take(&mut open.waiting);
+                let mut before = std::mem::take(&mut open.waiting);
+                before.sort_unstable_by_key(|waiting| waiting.index);
                 let asked = |waiting: &Waiting| match &judged.want {
                     Want::Judge(indexes) => indexes.contains(waiting.index),
                     Want::Deliver(_) => false,
@@ -321,11 +329,16 @@ impl Window {
                 let mut after: Vec<Waiting> =
                     before.iter().filter(|waiting| !asked(waiting)).copied().collect();
                 let wall = millis(SystemTime::now());
+                let may_suit_another =
+                    judged.only_for.is_some() && self.kind == Some(SubscriptionType::Shared);
                 let mut waits = 0;
                 for (index, wait) in &judged.waits {
-                    let known = before.iter().find(|waiting| waiting.index == *index);
+                    let known = before
+                        .binary_search_by_key(index, |waiting| waiting.index)
+                        .ok()
+                        .map(|at| &before[at]);
                     let mut waiting = self.limits.wait(*index, wait, known, now, wall);
-                    if judged.only_for.is_some() && matches!(wait, Wait::Reschedule(..)) {
+                    if may_suit_another && matches!(wait, Wait::Reschedule(..)) {
                         self.limits.wait_for_another(&mut waiting);
                         if is_for_the_next {
                             (waiting.until, waiting.tries) = (now, known.map_or(0, |known| known.tries));
@@ -358,6 +371,9 @@ impl Window {
                     None if judged.waits.is_empty() => self.pieces.decide(position, Said::Rejected),
                     None => {}
                 }
+                if self.keys.is_some() {
+                    line_up(&mut after);
+                }
                 open.waiting = after.clone();
                 self.count_waiting(&before, false);
                 self.count_waiting(&after, true);
@@ -368,6 +384,9 @@ impl Window {
         }
         if judged.parcel.is_none() {
             self.recall_later(position);
+        }
+        if !new {
+            self.wake_later(position, now);
         }
         let until = self.open.get(&position).and_then(|open| open.waiting.iter().map(|w| w.until).min());
         match (judged.parcel, until) {
@@ -497,6 +516,14 @@ impl Window {
     }
 }
 
+/// Has no message of a batch judged before those that lie in front of it.
+fn line_up(waiting: &mut [Waiting]) {
+    waiting.sort_unstable_by_key(|one| one.index);
+    for at in 1..waiting.len() {
+        waiting[at].until = waiting[at].until.max(waiting[at - 1].until);
+    }
+}
+
 impl Limits {
     fn wait(&self, index: u32, wait: &Wait, before: Option<&Waiting>, now: Instant, wall: u64) -> Waiting {
         if let Wait::Unasked(delay) = wait {
@@ -517,6 +544,7 @@ impl Limits {
                 let until = now + self.pause(tries).max(*delay.min(&MAX_RESCHEDULE));
                 Waiting { index, until, broke: 0, tries, since, was_withheld: false }
             }
+            Wait::Behind => Waiting { index, until: now, broke: 0, tries: 0, since, was_withheld: false },
             Wait::Aside(_) => {
                 let until = now + self.withhold_longest_pause;
                 Waiting { index, until, broke: broke + 1, tries: u32::MAX, since, was_withheld: true }

@@ -248,6 +248,9 @@ impl Window {
         });
         if let Some(keys) = &mut self.keys {
             keys.send(position, id);
+            if !open.waiting.is_empty() {
+                keys.hold_up(position);
+            }
         }
     }
 

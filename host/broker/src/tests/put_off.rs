@@ -1,0 +1,47 @@
+//! What lies beside a message that a filter puts off: the rest of its batch, its key, the end of the topic.
+
+use weir_filter::OnFailure;
+
+use super::rig::*;
+use crate::*;
+
+/// A key is the last character of an entry's first text.
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_of_a_key_goes_past_a_message_that_waits_in_a_batch() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let entries =
+        [batch(&["0k", "later1k", "no", "2k"]), single("3k"), batch(&["sick4k", "5k"]), single("6k")];
+    publish(&topic, entries).await;
+    let mut client = Client::new(&topic, SubscriptionType::KeyShared, 100).await;
+    assert_eq!(client.read(5).await, ["0k", "later1k", "2k", "3k", "sick4k", "5k", "6k"]);
+    let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
+    assert_eq!((stats.filter.accepted, stats.filter.rejected), (7, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_goes_on_when_what_held_it_up_is_set_aside() {
+    let rig = Rig::with(2, 100).await;
+    rig.bind("t", OnFailure::Withhold).await;
+    let topic = rig.topic("t").await;
+    publish(&topic, [batch(&["bad0k", "1k"]), single("2k")]).await;
+    let mut client = Client::new(&topic, SubscriptionType::KeyShared, 100).await;
+    assert_eq!(client.read(2).await, ["1k", "2k"]);
+    assert_eq!(until(&topic, |stats| stats.msg_backlog == 0).await.filter.quarantined_now, 1);
+}
+
+/// Or it would be a dead letter before its consumer has seen it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_part_was_not_asked_for_again() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let position = publish(&topic, [batch(&["a", "later"])]).await[0];
+    let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
+    client.next().await;
+    client.consumer.redeliver(None);
+    assert_eq!(client.next().await.redelivery_count, 1);
+    // Once for each copy of the first part.
+    for _ in 0..2 {
+        client.ack(position, None).await;
+        let later = client.next().await;
+        assert_eq!((later.entry, later.redelivery_count), (batch(&["later"]), 0));
+    }
+}
