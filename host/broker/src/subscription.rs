@@ -6,6 +6,7 @@ mod aside;
 mod consumer;
 mod cursor;
 mod dispatch;
+mod ends;
 mod holding;
 mod joining;
 mod judging;

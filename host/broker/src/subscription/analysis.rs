@@ -114,7 +114,7 @@ impl Subscription {
         }
     }
 
-    /// The last entry up to `end` of which the filters let something through, and how many of its messages: judged from the
+    /// The last entry up to `end` of which the filters let something through, now or later, and how many of its messages: judged from the
     /// end backwards, for nobody. Blocks on the disk and on filters.
     ///
     /// # Errors
@@ -168,7 +168,9 @@ impl Subscription {
             let of_it = entries.into_iter().filter(|entry| entry.position < range.end);
             let tasks = of_it.map(|entry| Task::for_people(entry, Indexes::All, Rest::None)).collect();
             for judged in judged_by(worker, chain, &self.whose(), tasks)? {
-                found = found.max(judged.parcel.map(|parcel| (judged.position, parcel.messages)));
+                let waiting = u32::try_from(judged.waits.len()).ok().filter(|waiting| *waiting > 0);
+                let messages = judged.parcel.map(|parcel| parcel.messages).or(waiting);
+                found = found.max(messages.map(|messages| (judged.position, messages)));
             }
         }
         Ok(found)

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
 use weir_store::Position;
 
 use super::judging::mask;
@@ -198,56 +196,13 @@ impl Consumer {
         self.subscription.seek(mark_delete).await
     }
 
-    /// The topic's ends; `None` while it has no entry. Where filters judge, what they reject is not there: this waits until
-    /// all is judged, so long that a client still waits for the answer, and not at all if something is put off for longer.
-    /// What is not judged by then, withheld or put off may be delivered yet, so the last one is the topic's.
+    /// The topic's ends; `None` while it has no entry. Where filters judge, what they reject is not there; what is withheld
+    /// or put off is, as it may be delivered yet. This may take ten seconds.
     ///
     /// # Errors
     /// When the store cannot read.
     pub fn ends(&self) -> impl Future<Output = Result<Option<Ends>, BrokerError>> + Send + use<> {
-        /// A client gives up after 30 seconds; meanwhile, other answers of its connection wait.
-        const PATIENCE: Duration = Duration::from_secs(5);
-        let subscription = Arc::clone(&self.subscription);
-        async move {
-            let topic = &subscription.topic;
-            if subscription.chain().is_none() && !subscription.window.lock().is_filtered() {
-                return topic.ends().await;
-            }
-            let last = *topic.last.borrow();
-            let deadline = Instant::now() + PATIENCE;
-            let is_judged = async {
-                loop {
-                    let judged = subscription.judged.notified();
-                    {
-                        let window = subscription.window.lock();
-                        if window.knows_end(last) {
-                            return true;
-                        }
-                        if window.is_put_off(last, deadline) {
-                            return false;
-                        }
-                    }
-                    judged.await;
-                }
-            };
-            if !matches!(tokio::time::timeout_at(deadline, is_judged).await, Ok(true)) {
-                return topic.ends().await;
-            }
-            let seen = subscription.window.lock().last_accepted();
-            // It began behind that one, and has judged none.
-            if let Some((end, 0)) = seen
-                && topic.passing.is_none()
-            {
-                let looking = Arc::clone(&subscription);
-                let found = topic.engine.inspections.run(move |worker| looking.last_let_through(worker, end));
-                let found = tokio::time::timeout_at(deadline, found).await;
-                if let Ok(Ok(found)) = found {
-                    subscription.window.lock().learn_last(end, found);
-                    return topic.ends_with(found).await;
-                }
-            }
-            topic.ends_with(seen).await
-        }
+        Arc::clone(&self.subscription).ends()
     }
 
     /// Everything up to here is acknowledged or rejected; `None` before the first entry.

@@ -45,3 +45,27 @@ async fn a_later_part_was_not_asked_for_again() {
         assert_eq!((later.entry, later.redelivery_count), (batch(&["later"]), 0));
     }
 }
+
+async fn last(client: &Client) -> Position {
+    client.consumer.ends().await.unwrap().unwrap().last.unwrap().position
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_waits_does_not_make_a_rejected_one_the_last() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let positions = publish(&topic, ["tomorrow0", "a", "no0"].map(single)).await;
+    let client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    assert_eq!(last(&client).await, positions[1]);
+    let positions = publish(&topic, ["tomorrow1", "no1"].map(single)).await;
+    assert_eq!(last(&client).await, positions[0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_message_lies_beyond_what_a_consumer_has_room_for() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let positions = publish(&topic, (0..2000).map(|n| single(if n < 1990 { "a" } else { "no" }))).await;
+    let client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
+    assert_eq!(last(&client).await, positions[1989]);
+    let positions = publish(&topic, ["tomorrow", "no"].map(single)).await;
+    assert_eq!(last(&client).await, positions[0]);
+}

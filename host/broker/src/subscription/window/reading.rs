@@ -427,8 +427,8 @@ impl Window {
         }
     }
 
-    /// Whether no more than is known may be delivered of what lies up to `last`; or nobody takes more, and has something.
-    pub(crate) fn knows_end(&self, last: Option<Position>) -> bool {
+    /// Whether waiting would tell no more of what lies up to `last`: all is judged; or nobody takes more, and has something.
+    pub(crate) fn has_settled(&self, last: Option<Position>) -> bool {
         let is_judged = self.frontier >= last && self.withheld + self.rescheduled == 0;
         is_judged || (!self.someone_can_take() && !self.open.is_empty())
     }
@@ -447,9 +447,13 @@ impl Window {
         }
     }
 
-    /// See [`Consumer::ends`](super::super::Consumer::ends).
-    pub(crate) fn last_accepted(&self) -> Option<(Position, u32)> {
-        self.accepted
+    /// The last entry that was read of which something is delivered, or may be yet, and how many messages that are.
+    pub(crate) fn last_not_rejected(&self) -> Option<(Position, u32)> {
+        let is_later = |position| self.accepted.is_none_or(|(accepted, _)| position > accepted);
+        let mut later = self.open.iter().rev().take_while(|(position, _)| is_later(**position));
+        let waiting = later.find(|(_, open)| !open.waiting.is_empty());
+        let messages = |open: &Open| u32::try_from(open.waiting.len()).unwrap_or(u32::MAX);
+        waiting.map(|(position, open)| (*position, messages(open))).or(self.accepted)
     }
 
     /// Reads on behind this entry, which lies beyond what was read. What is being read of it is dropped.

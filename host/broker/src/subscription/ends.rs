@@ -1,0 +1,76 @@
+//! Where a topic ends for a subscription whose filters may reject its tail: a reader that is told of more waits for ever,
+//! and one that is told of less stops early.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+use weir_store::Position;
+
+use super::{Ends, Subscription};
+use crate::error::BrokerError;
+
+/// So long dispatch is waited for, and as long again a search from the end. A client gives up after 30 seconds.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The last entry of which something is let through, with how many of its messages; `None` if there is no such entry.
+type LetThrough = Option<(Position, u32)>;
+
+impl Subscription {
+    /// See [`Consumer::ends`](super::Consumer::ends).
+    pub(super) async fn ends(self: Arc<Self>) -> Result<Option<Ends>, BrokerError> {
+        let (topic, has_filters) = (&self.topic, self.chain().is_some());
+        if !has_filters && !self.window.lock().is_filtered() {
+            return topic.ends().await;
+        }
+        let last = *topic.last.borrow();
+        let has_settled = self.until_settled(last).await;
+        let (seen, frontier) = {
+            let window = self.window.lock();
+            (window.last_not_rejected(), window.frontier())
+        };
+        if let Some(last) = last.filter(|_| frontier < last) {
+            return match self.search_back_from(last).await {
+                Some(found) => topic.ends_with(found.max(seen.filter(|(_, messages)| *messages > 0))).await,
+                // Its consumer has something to read, and asks again behind that.
+                None if has_settled && has_filters => topic.ends_with(seen).await,
+                None => topic.ends().await,
+            };
+        }
+        // It began behind that one, and has accepted none.
+        if let Some((end, 0)) = seen
+            && let Some(found) = self.search_back_from(end).await
+        {
+            self.window.lock().learn_last(end, found);
+            return topic.ends_with(found).await;
+        }
+        topic.ends_with(seen).await
+    }
+
+    /// Waits until dispatch would tell no more of what lies up to `last`; false if that takes too long.
+    async fn until_settled(&self, last: Option<Position>) -> bool {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let judged = self.judged.notified();
+            {
+                let window = self.window.lock();
+                if window.has_settled(last) || window.is_put_off(last, deadline) {
+                    return true;
+                }
+            }
+            if Instant::now() >= deadline || timeout_at(deadline, judged).await.is_err() {
+                return false;
+            }
+        }
+    }
+
+    /// `None` if that is not to be found out: it lies too far back, or filters cannot be called.
+    async fn search_back_from(self: &Arc<Self>, end: Position) -> Option<LetThrough> {
+        if self.topic.passing.is_some() {
+            return None;
+        }
+        let looking = Arc::clone(self);
+        let found = self.topic.engine.inspections.run(move |worker| looking.last_let_through(worker, end));
+        timeout(PATIENCE, found).await.ok()?.ok()
+    }
+}
