@@ -27,7 +27,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use weir_store::{CursorState, MessagePlace, Position, Search, StoredEntry, row_key_bytes};
+use weir_store::{CursorState, Filtered, MessagePlace, Position, Search, StoredEntry, row_key_bytes};
 
 pub use self::analysis::BacklogAnalysis;
 pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
@@ -224,10 +224,13 @@ impl Subscription {
         properties: Properties,
     ) -> Arc<Self> {
         let last = *topic.last.borrow();
+        if cursor.mark_delete >= last {
+            // What they may have kept back is done; once they are gone, too, that is over.
+            let filtered =
+                cursor.filtered.filter(|_| topic.engine.bindings.chain(&topic.name, name).is_some());
+            cursor.filtered = filtered.map(|filtered| Filtered { has_kept_back: false, ..filtered });
+        }
         let before = SentBefore::of(&cursor, last);
-        // What they may have kept back is done; once they are gone, too, that is over.
-        cursor.filtered &=
-            cursor.mark_delete < last || topic.engine.bindings.chain(&topic.name, name).is_some();
         Self::start(topic, name, (true, properties), cursor, rows, before, Began::Before)
     }
 
@@ -429,8 +432,10 @@ impl Subscription {
 
     /// Closes its consumers and ends its tasks; what the cursor knows is still written, if it is durable.
     pub(crate) fn stop(&self) {
+        // Who writes the cursor for the last time finds them gone.
+        let mut window = self.window.lock();
         self.stop.cancel();
-        self.window.lock().clear_seats();
+        window.clear_seats();
     }
 
     /// Deletes its cursor. Blocks on the disk.

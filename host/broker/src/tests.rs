@@ -16,6 +16,7 @@ mod pieces;
 mod producers;
 mod put_off;
 mod quarantine;
+mod restarts;
 mod rig;
 mod schemas;
 mod set_aside;

@@ -206,6 +206,7 @@ impl Connection<'_> {
     /// A consumer that is not there was closed already.
     pub(super) async fn close_consumer(&mut self, request: CommandCloseConsumer) -> Result<(), Ended> {
         if let Some(consuming) = self.consumers.remove(&request.consumer_id) {
+            consuming.consumer.end();
             consuming.close().await;
         }
         Ok(self.answers.answer(frames::success(request.request_id)).await?)

@@ -1,5 +1,5 @@
-//! The bytes of keys and values: data format 5. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
-//! each entry, format 4 no files of ledgers; what they have is read as it is.)
+//! The bytes of keys and values: data format 6. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
+//! each entry, format 4 no files of ledgers, format 5 no [`Filtered`]; what they have is read as it is.)
 //!
 //! Numbers in keys are big-endian, so that their order is the order of the bytes. A change of anything
 //! here is a new [`FORMAT`](crate::store::FORMAT); what was added so that an earlier weir passes over it (rows of
@@ -10,7 +10,7 @@ use std::ops::{Bound, RangeInclusive};
 use crate::entries::{Position, TopicId};
 use crate::ledgers::trim::Floor;
 use crate::quarantine::{self, MAX_REASON_BYTES, MAX_WORD_BYTES, MessagePlace};
-use crate::records::CursorState;
+use crate::records::{CursorState, Filtered};
 use crate::store::StoreError;
 
 mod file;
@@ -38,8 +38,8 @@ pub(crate) const ROW_KEY_BYTES: usize = 8 + 2 + PLACE_BYTES;
 /// Ledger, entry, index, at the end of a row's key.
 const PLACE_BYTES: usize = 8 + 8 + 4;
 
-/// A cursor's last run, if [`CursorState::filtered`] is set: it covers no entry, so that an earlier weir passes over
-/// it.
+/// A cursor's last run, if [`CursorState::filtered`] is set: it covers no entry. The cursor ends with that then, as
+/// JSON.
 const FILTERED: (Position, Position) =
     (Position { ledger: u64::MAX, entry: u64::MAX - 1 }, Position { ledger: u64::MAX, entry: u64::MAX });
 
@@ -146,8 +146,8 @@ pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
         }
     }
     let done = &cursor.done[..cursor.done.len().min(MAX_CURSOR_PARTS)];
-    let filtered = cursor.filtered.then_some(&FILTERED);
-    value.extend_from_slice(&((done.len() + usize::from(cursor.filtered)) as u64).to_le_bytes());
+    let filtered = cursor.filtered.as_ref().map(|_| &FILTERED);
+    value.extend_from_slice(&((done.len() + usize::from(filtered.is_some())) as u64).to_le_bytes());
     for (after, up_to) in done.iter().chain(filtered) {
         put_position(&mut value, *after);
         put_position(&mut value, *up_to);
@@ -160,6 +160,9 @@ pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
         for index in indexes {
             value.extend_from_slice(&index.to_le_bytes());
         }
+    }
+    if let Some(filtered) = &cursor.filtered {
+        serde_json::to_writer(&mut value, filtered).expect("it has no map, and a vector takes everything");
     }
     value
 }
@@ -178,7 +181,7 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
     for _ in 0..u64::from_le_bytes(input.take()?) {
         cursor.done.push((input.position()?, input.position()?));
     }
-    cursor.filtered = cursor.done.pop_if(|run| *run == FILTERED).is_some();
+    let is_filtered = cursor.done.pop_if(|run| *run == FILTERED).is_some();
     for _ in 0..u64::from_le_bytes(input.take()?) {
         let position = input.position()?;
         let mut indexes = Vec::new();
@@ -187,7 +190,16 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
         }
         cursor.partly.push((position, indexes));
     }
-    if input.0.is_empty() { Ok(cursor) } else { Err(StoreError::damaged("a cursor ends too late")) }
+    cursor.filtered = match (is_filtered, input.0) {
+        (false, []) => None,
+        (false, _) => return Err(StoreError::damaged("a cursor ends too late")),
+        // An earlier format did not say.
+        (true, []) => Some(Filtered { has_kept_back: true, ..Filtered::default() }),
+        (true, json) => serde_json::from_slice(json)
+            .map(Some)
+            .map_err(|error| StoreError::damaged(&format!("the end of a cursor cannot be read: {error}")))?,
+    };
+    Ok(cursor)
 }
 
 /// What the keys of a subscription's rows begin with. The name's length stands before it, so that no name
@@ -337,14 +349,24 @@ mod tests {
         (0_u64..4, 0_u64..40).prop_map(|(ledger, entry)| Position { ledger, entry })
     }
 
+    #[test]
+    fn filters_of_an_earlier_format_may_have_kept_something_back() {
+        let earlier = encode_cursor(&CursorState { done: vec![FILTERED], ..CursorState::default() });
+        let filtered = Some(Filtered { has_kept_back: true, ..Filtered::default() });
+        assert_eq!(decode_cursor(&earlier).unwrap(), CursorState { filtered, ..CursorState::default() });
+    }
+
     proptest! {
         #[test]
         fn cursor_survives_encoding(
             mark_delete in proptest::option::of(positions()),
             done in proptest::collection::vec((positions(), positions()), 0..20),
             partly in proptest::collection::vec((positions(), proptest::collection::vec(any::<u32>(), 0..5)), 0..20),
-            filtered in any::<bool>(),
+            filtered in proptest::option::of((any::<bool>(), positions(), ".*")),
         ) {
+            let filtered = filtered.map(|(has_kept_back, at, name)| {
+                Filtered { has_kept_back, sent_up_to: Some(at), cumulative: Some((name, at)) }
+            });
             let cursor = CursorState { mark_delete, done, partly, filtered };
             prop_assert_eq!(decode_cursor(&encode_cursor(&cursor)).unwrap(), cursor);
         }

@@ -49,6 +49,6 @@ pub use health::Paused;
 pub use ledgers::{LedgerInfo, Roll, Rolling};
 pub use offload::{Address, Local, Offload, OffloadOptions, Offloaded, ReadFirst};
 pub use quarantine::{MessagePlace, Row, RowChanges, row_key_bytes};
-pub use records::{CursorState, Records};
+pub use records::{CursorState, Filtered, Records};
 pub use room::{Room, Taken};
 pub use store::{FORMAT, Options, Recovered, Store, StoreError};

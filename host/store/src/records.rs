@@ -39,9 +39,20 @@ pub struct CursorState {
     pub done: Vec<(Position, Position)>,
     /// Batches beyond it, ascending, of which only these indexes are still to be acknowledged.
     pub partly: Vec<(Position, Vec<u32>)>,
-    /// Filters may have kept some of what is not acknowledged from clients: one that acknowledges all up to a
-    /// position then says nothing of what lies before it.
-    pub filtered: bool,
+    /// There if filters may have judged some of what is not acknowledged.
+    pub filtered: Option<Filtered>,
+}
+
+/// What filters have done to the messages that clients had from the process before, and may acknowledge to the next.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Filtered {
+    /// They may have kept some back for later: who acknowledges all up to a position then says nothing of what lies
+    /// before it.
+    pub has_kept_back: bool,
+    /// No client has an entry behind this one; `None` while consumers are at work.
+    pub sent_up_to: Option<Position>,
+    /// Who has acknowledged cumulatively last, by its consumer's name, and up to where: it passes over what was kept back.
+    pub cumulative: Option<(String, Position)>,
 }
 
 impl Records {

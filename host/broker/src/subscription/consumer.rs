@@ -182,6 +182,12 @@ impl Consumer {
         self.subscription.wake.notify_one();
     }
 
+    /// Its client is through with it, and has not just lost its connection: whoever comes under its name next is another one.
+    pub fn end(&self) {
+        self.subscription.window.lock().forget_cumulative(self.id, &self.name);
+        self.subscription.dirty.notify_one();
+    }
+
     /// Whether the broker has closed it; see [`Deliveries::next`].
     pub fn is_closed(&self) -> bool {
         !self.subscription.window.lock().seats.contains_key(&self.id)

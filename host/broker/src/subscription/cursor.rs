@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_store::{CursorState, MessagePlace, Position, RowChanges};
+use weir_store::{CursorState, Filtered, MessagePlace, Position, RowChanges};
 
 use super::steps::Step;
 use super::{Subscription, naming};
@@ -153,6 +153,9 @@ pub(crate) async fn keep_written(subscription: Arc<Subscription>) {
             subscription.written.send_modify(|state| state.ended = true);
             return;
         }
+        if stopping {
+            subscription.window.lock().note_rest();
+        }
         if subscription.window.lock().version() > written {
             match write(&subscription).await {
                 (version, Ok(())) => {
@@ -232,11 +235,12 @@ pub(crate) async fn move_to(
         let mut on_disk = subscription.row_places()?;
         let (version, mut rows, filtered) = {
             let window = subscription.window.lock();
-            (window.version(), window.unwritten_rows(), window.is_filtered())
+            (window.version(), window.unwritten_rows(), window.filtered())
         };
         // What comes again by itself is not set aside any more. Rows of it that the disk has are taken away
         // afterwards: until then the cursor is what counts.
         rows.retain(|place, row| row.is_none() || Some(place.position) <= mark_delete);
+        let filtered = filtered.map(|filtered| Filtered { cumulative: None, ..filtered });
         let cursor = CursorState { mark_delete, filtered, ..CursorState::default() };
         let done = subscription.put(&cursor, &rows);
         if done.is_ok() {
@@ -294,9 +298,9 @@ impl Subscription {
     }
 }
 
-/// Resolves when the cursor says that filters judge, and that is written: at once, but for the first time.
-pub(crate) async fn note_filters(subscription: &Arc<Subscription>) -> Result<(), BrokerError> {
-    let version = subscription.window.lock().note_filters();
+/// Resolves when the cursor on disk says what it has to before clients get more: at once, nearly always.
+pub(crate) async fn before_sending(subscription: &Arc<Subscription>) -> Result<(), BrokerError> {
+    let version = subscription.window.lock().note_sending();
     if !subscription.durable || subscription.written.borrow().version >= version {
         return Ok(());
     }

@@ -45,6 +45,9 @@ pub(super) const PAUSE_POLL: Duration = Duration::from_millis(250);
 /// After the store failed to read, or a judging thread panicked.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
+/// After so long without consumers the cursor says how far entries were sent: the next one has to wait for a write.
+const REST_AFTER: Duration = Duration::from_secs(1);
+
 /// What goes on from one round to the next.
 #[derive(Default)]
 pub(super) struct UnderWay {
@@ -97,6 +100,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             Work::NoTaker => {
                 under_way.ahead = None;
                 turns.leave();
+                let rests_at = subscription.window.lock().may_rest().then(|| Instant::now() + REST_AFTER);
                 let comes = match subscription.inbox() {
                     None => None,
                     Some(inbox) => {
@@ -104,7 +108,13 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                         Some(&mut last)
                     }
                 };
-                wait(&subscription, comes, None).await;
+                wait(&subscription, comes, rests_at).await;
+                if rests_at.is_some_and(|at| at <= Instant::now())
+                    && subscription.topic.log.paused().is_none()
+                {
+                    subscription.window.lock().note_rest();
+                    subscription.dirty.notify_one();
+                }
             }
             Work::Idle { until } => {
                 under_way.ahead = None;
@@ -269,8 +279,9 @@ async fn round(
         Work::Idle { .. } | Work::NoTaker => return Ok(()),
     };
     if chain.is_some() {
-        cursor::note_filters(subscription).await?;
+        subscription.window.lock().note_filters();
     }
+    cursor::before_sending(subscription).await?;
     let kind = subscription.window.lock().kind;
     let (entries, chain, Heads { keys, early, pieces, rests }) =
         match read(subscription, (from, max_entries), known, chain, kind).await? {
@@ -368,7 +379,8 @@ async fn round(
     subscription.decided(std::mem::take(&mut batch.pages));
     take_up(subscription, epoch, batch, &positions, read_to, &mut held);
     offers.into_iter().for_each(|offer| offer.make(subscription.whose()));
-    Ok(())
+    // A filter may have kept something back for the first time.
+    cursor::before_sending(subscription).await.inspect_err(|_| subscription.window.lock().put_down())
 }
 
 /// Has a batch judged: by one hop, and by more as long as that ends within an entry. `None` if it is not to be waited

@@ -20,7 +20,7 @@
 //! consumer gets what; by key: `keys`; messages in several entries: `pieces`; what filters say of one consumer:
 //! `offering`), `acknowledging`, `passing`, `pausing` and
 //! `quarantine`; where it is, for people who ask, in `whereabouts`; who was sent it how often, in `copies`;
-//! what a client means by an index, in `numbering`.
+//! what a client means by an index, in `numbering`; what clients have from the process before, in `restarts`.
 //!
 //! Growth: some 300 bytes for each open entry, at most 100,000 (`MAX_OPEN_ENTRIES`), and 4 bytes for each
 //! message of those acknowledged in part, at most 4 million (`MAX_OPEN_MESSAGES`); nothing for a done one, so
@@ -38,6 +38,7 @@ mod pausing;
 mod pieces;
 mod quarantine;
 mod reading;
+mod restarts;
 mod sharing;
 mod whereabouts;
 
@@ -45,7 +46,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_store::{CursorState, MessagePlace, Position};
+use weir_store::{CursorState, Filtered, MessagePlace, Position};
 
 pub(crate) use self::copies::NameHash;
 pub(crate) use self::entry::{Indexes, Judged, Offered, Parcel, Task, Wait, Want};
@@ -54,6 +55,7 @@ use self::keys::Keys;
 pub use self::keys::{KeyHash, KeyRanges};
 use self::pausing::Pause;
 use self::pieces::Pieces;
+pub(crate) use self::restarts::SentBefore;
 pub(crate) use self::whereabouts::{Began, Whereabouts};
 use super::SubscriptionType;
 use super::aside::Aside;
@@ -62,33 +64,6 @@ use super::seat::Seat;
 use crate::figures::SubscriptionFigures;
 use crate::pace::Outgoing;
 use crate::stats::{FilterStats, PausedStats};
-
-/// What the process before us has sent to clients: they may acknowledge it to us, who have not sent it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SentBefore {
-    /// It may have sent entries up to here.
-    up_to: Option<Position>,
-    /// It sent all of them in order, whole or all that was left of them: no filter stood between.
-    whole: bool,
-}
-
-impl SentBefore {
-    /// Of a subscription that was there before, whose topic ended with `last`.
-    pub(crate) fn of(cursor: &CursorState, last: Option<Position>) -> Self {
-        // Where nothing was left, nothing was kept back.
-        Self { up_to: last, whole: !cursor.filtered || cursor.mark_delete >= last }
-    }
-
-    /// Whether a client that names this entry may have it from there.
-    fn may_hold(&self, position: Position) -> bool {
-        Some(position) <= self.up_to
-    }
-
-    /// Whether such a client has all of it, and all that lies before.
-    fn holds_whole(&self, position: Position) -> bool {
-        self.whole && self.may_hold(position)
-    }
-}
 
 /// What to do next.
 #[derive(Debug, PartialEq, Eq)]
@@ -157,8 +132,12 @@ pub(crate) struct Window {
     epoch: u64,
     /// Grows with each change of what the cursor has to remember.
     version: u64,
-    /// Since which version the cursor says that filters judge.
-    filtered: Option<u64>,
+    /// What the cursor says of filters, but for `cumulative`.
+    filtered: Option<Filtered>,
+    /// Nothing is handed out before this version is written.
+    needed: u64,
+    /// No client has an entry behind this one, from us or from the process before.
+    sent_up_to: Option<Position>,
     withheld: usize,
     rescheduled: usize,
     /// Messages that are withheld only because they could not be set aside.
@@ -213,7 +192,8 @@ impl Window {
         limits: Limits,
     ) -> Self {
         let mark_delete = cursor.mark_delete;
-        let filtered = cursor.filtered.then_some(0);
+        let mut filtered = cursor.filtered.clone();
+        let cumulative = filtered.as_mut().and_then(|filtered| filtered.cumulative.take());
         let resumed = Snapshot::of(cursor);
         let is_done =
             |place: &MessagePlace| Some(place.position) <= mark_delete || resumed.is_message_done(*place);
@@ -229,7 +209,7 @@ impl Window {
             prepared: BTreeMap::new(),
             timers: BTreeSet::new(),
             open_messages: 0,
-            cumulative: None,
+            cumulative,
             before,
             early: BTreeSet::new(),
             early_up_to: None,
@@ -246,6 +226,8 @@ impl Window {
             epoch: 0,
             version,
             filtered,
+            needed: 0,
+            sent_up_to: before.up_to,
             withheld: 0,
             rescheduled: 0,
             overdue: 0,
@@ -269,20 +251,6 @@ impl Window {
         self.version
     }
 
-    /// Filters judge from now on; gives back the cursor's version that says so. It has to be written before any
-    /// client gets what they let through, as what they kept back is not its client's to acknowledge.
-    pub(crate) fn note_filters(&mut self) -> u64 {
-        *self.filtered.get_or_insert_with(|| {
-            self.version += 1;
-            self.version
-        })
-    }
-
-    /// Whether the cursor says so.
-    pub(crate) fn is_filtered(&self) -> bool {
-        self.filtered.is_some()
-    }
-
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -299,7 +267,7 @@ impl Window {
 
     /// What the cursor has to remember. Looks at every open entry.
     pub(crate) fn cursor(&self) -> CursorState {
-        let (mark_delete, filtered) = (self.mark_delete(), self.is_filtered());
+        let (mark_delete, filtered) = (self.mark_delete(), self.filtered());
         let mut cursor = CursorState { mark_delete, filtered, ..CursorState::default() };
         let mut entries = self.open.iter().peekable();
         while let Some((&position, open)) = entries.next() {

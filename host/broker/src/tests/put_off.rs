@@ -69,3 +69,16 @@ async fn the_last_message_lies_beyond_what_a_consumer_has_room_for() {
     let positions = publish(&topic, ["tomorrow", "no"].map(single)).await;
     assert_eq!(last(&client).await, positions[0]);
 }
+
+/// For a part of a batch, clients acknowledge up to the entry before it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_of_a_batch_behind_a_rejected_entry_spares_what_came_after_it() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let positions = publish(&topic, [single("tomorrow"), single("no"), batch(&["b", "c"])]).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    assert_eq!(client.next().await.position, positions[2]);
+    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    assert_eq!(client.next().await.position, positions[0]);
+    client.ack_up_to(positions[1]).await;
+    assert_eq!(until(&topic, |_| true).await.msg_backlog, 3);
+}

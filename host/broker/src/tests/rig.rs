@@ -531,6 +531,11 @@ impl Client {
         read
     }
 
+    pub(super) async fn ack_up_to(&self, position: Position) {
+        let acks = [Ack { position, unacked: None, batch_size: None }];
+        self.consumer.acknowledge(AckKind::Cumulative, &acks).await.unwrap();
+    }
+
     pub(super) async fn ack(&self, position: Position, unacked: Option<Vec<u32>>) {
         let acks = [Ack { position, unacked, batch_size: None }];
         self.consumer.acknowledge(AckKind::Individual, &acks).await.unwrap();

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use weir_store::Filtered;
+
 use super::{Core, End, State, Topic, check_client};
 use crate::catalogue::check_properties_of;
 use crate::error::BrokerError;
@@ -126,7 +128,7 @@ impl Topic {
             let _one_at_a_time = topic.changing.lock();
             let mut cursor = core.start_at(start)?;
             // Said from the start, it need not be written before the first message is judged.
-            cursor.filtered = core.engine.bindings.chain(&core.name, &name).is_some();
+            cursor.filtered = core.engine.bindings.chain(&core.name, &name).map(|_| Filtered::default());
             topic.state.lock().check_new(&name, topic.name())?;
             if durable {
                 let records = &core.engine.records;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weir_store::Position;
 
-use super::super::cursor::before;
+use super::super::cursor::{before, next};
 use super::super::{Ack, AckKind};
 use super::copies::NameHash;
 use super::{Closed, Indexes, Open, Place, Waiting, Window};
@@ -21,8 +21,9 @@ enum Named {
     Sent(u64),
     /// The process before us did, and all that lies before it.
     SentBefore,
-    /// It is done, or nobody knows who sent it.
-    Done,
+    /// It is done, or nobody knows who sent it. Clients name it for a part of the batch behind it: the number of that
+    /// one's delivery, if it is out.
+    Done(Option<u64>),
 }
 
 impl Window {
@@ -49,19 +50,24 @@ impl Window {
         let position = ack.position;
         let begins = (position.entry == u64::MAX)
             .then_some(Position { ledger: position.ledger.saturating_add(1), entry: 0 });
+        let behind = self.open.get(&next(position)).filter(|open| open.sent.is_some());
+        let done = Named::Done(behind.map(|open| open.sent_at));
         // Of a batch that begins a ledger, and is done in part, clients name what lies before it.
         let named = match self.open.get(&begins.unwrap_or(position)) {
             Some(Open { sent: Some(_), sent_at, .. }) => Named::Sent(*sent_at),
-            None if Some(position) <= self.frontier => Named::Done,
+            None if Some(position) <= self.frontier => done,
             // Whoever has it has it from the process before, and with it all that lies before it.
             _ if self.before.holds_whole(position) => Named::SentBefore,
-            _ => Named::Done,
+            _ => done,
         };
         let covered: Vec<Position> = self.open.range(..position).map(|(position, _)| *position).collect();
         for covered in covered {
             self.acknowledge_delivered(by, covered, named);
         }
-        self.acknowledge_one(by, ack);
+        // One that waits is only named for the batch behind it.
+        if self.open.get(&position).is_none_or(|open| open.sent.is_some() || done == Named::Done(None)) {
+            self.acknowledge_one(by, ack);
+        }
         if let Some(seat) = self.seats.get(&seat) {
             match &mut self.cumulative {
                 Some((name, up_to)) if *name == seat.who.name => *up_to = before_of(ack),
@@ -103,7 +109,8 @@ impl Window {
         let Some(open) = self.open.get_mut(&position) else { return };
         let came_later = match named {
             Named::Sent(at) => open.sent_at > at && (open.is_later_part || open.copies.count() == 1),
-            Named::SentBefore | Named::Done => open.is_later_part,
+            Named::Done(Some(at)) => open.is_later_part || (open.sent_at > at && open.copies.count() == 1),
+            Named::SentBefore | Named::Done(None) => open.is_later_part,
         };
         open.passed_over |= came_later;
         match &open.sent {

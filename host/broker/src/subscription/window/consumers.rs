@@ -76,6 +76,7 @@ impl Window {
     pub(crate) fn take(&mut self, id: u64) -> Result<Option<Delivery>, Closed> {
         let seat = self.seats.get_mut(&id).ok_or(Closed)?;
         let Some(delivery) = seat.pop() else { return Ok(None) };
+        self.sent_up_to = self.sent_up_to.max(Some(delivery.position));
         let is_again = delivery.redelivery_count > 0;
         self.outgoing.send(delivery.messages, delivery.entry.len(), is_again);
         self.redelivered += u64::from(is_again);

@@ -43,9 +43,10 @@ impl Window {
 
     /// Messages that are set aside, ascending, are to be judged again; with each, how many its entry holds.
     pub(crate) fn release(&mut self, messages: &[(MessagePlace, u32)], now: Instant) {
-        self.version += 1;
         // No client has them, whatever it acknowledges to those after us.
-        self.filtered.get_or_insert(self.version);
+        self.note_filters();
+        self.note_kept_back();
+        self.version += 1;
         let mut unread = Vec::new();
         for (place, of) in messages {
             self.aside.remove(*place, self.version);

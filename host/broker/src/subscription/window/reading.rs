@@ -261,6 +261,9 @@ impl Window {
 
     fn apply_one(&mut self, judged: Judged, held: &mut Held, now: Instant) {
         let position = judged.position;
+        if !judged.waits.is_empty() {
+            self.note_kept_back();
+        }
         let new = Some(position) > self.frontier;
         if new {
             self.frontier = Some(position);
@@ -276,7 +279,7 @@ impl Window {
             }
             // The process before us may have sent it cut: to what its filters said, or to what was left.
             let is_rest = matches!(judged.want, Want::Judge(Indexes::These(_)));
-            let was_cut = is_rest || self.before.may_hold(position) && !self.before.holds_whole(position);
+            let was_cut = is_rest || self.before.may_hold_cut(position);
             let numbering = if was_cut { Numbering::lost() } else { Numbering::default() };
             let open = Open {
                 previous: judged.previous,

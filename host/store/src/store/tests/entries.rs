@@ -155,7 +155,7 @@ fn all_is_there_after_reopening() {
         mark_delete: Some(Position { ledger: 0, entry: 3 }),
         done: vec![(Position { ledger: 0, entry: 7 }, Position { ledger: 4, entry: 8 })],
         partly: vec![(Position { ledger: 0, entry: 5 }, vec![1, 4])],
-        filtered: true,
+        filtered: Some(crate::Filtered::default()),
     };
     let before = {
         let store = open(&folder);
