@@ -17,7 +17,7 @@ use wasmtime::{Engine, StoreContextMut};
 
 use super::limits::{HANDLES, Limiter};
 use super::lister;
-use super::ticker::Allowance;
+use super::ticker::{Allowance, BETWEEN_LOOKS};
 use crate::artifact::{Grant, Grants, OpenError};
 use crate::said::{self, MAX_LINE, Speaker, one_line};
 
@@ -209,9 +209,9 @@ type Context<'a> = StoreContextMut<'a, State>;
 fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
     instance.func_wrap("log", |mut context: Context<'_>, (level, text): (u8, String)| {
         context.data_mut().log.line(level, &text);
-        Ok(())
+        context.data_mut().allowance.handle(text.len())
     })?;
-    instance.func_wrap("payload", |context: Context<'_>, (index,): (u32,)| {
+    instance.func_wrap("payload", |mut context: Context<'_>, (index,): (u32,)| {
         let payloads = &context.data().payloads;
         let payload = match payloads.get(index as usize) {
             Some(Some(payload)) => Ok(payload.to_vec()),
@@ -221,6 +221,7 @@ fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
             }
             None => Err(format!("there is no message {index} in this batch")),
         };
+        context.data_mut().allowance.handle(payload.as_ref().map_or(0, Vec::len))?;
         Ok((payload,))
     })
 }
@@ -296,7 +297,11 @@ fn wasi(
                 instance.func_wrap(
                     name,
                     |mut context: Context<'_>, (to, bytes): (Resource<Stream>, Vec<u8>)| {
-                        context.data_mut().log.write(stream(&to), &bytes);
+                        let State { allowance, log, .. } = context.data_mut();
+                        for piece in bytes.chunks(BETWEEN_LOOKS) {
+                            allowance.handle(piece.len())?;
+                            log.write(stream(&to), piece);
+                        }
                         Ok((Written::Ok(()),))
                     },
                 )?;

@@ -45,28 +45,24 @@ pub(super) struct Limiter {
     refused_then: bool,
 }
 
+/// Nothing is ever given back: wasmtime tells of failed growths that it has not asked about, too.
 struct Budget {
     limit: usize,
     used: usize,
-    /// What the last growth added, to take it back if the system refuses.
-    granted: usize,
 }
 
 impl Budget {
     fn new(limit: usize) -> Self {
-        Self { limit, used: 0, granted: 0 }
+        Self { limit, used: 0 }
     }
 
     fn grow(&mut self, current: usize, desired: usize) -> bool {
         let more = desired.saturating_sub(current);
         let fits = self.limit - self.used >= more;
-        self.granted = if fits { more } else { 0 };
-        self.used += self.granted;
+        if fits {
+            self.used += more;
+        }
         fits
-    }
-
-    fn take_back(&mut self) {
-        self.used -= std::mem::take(&mut self.granted);
     }
 }
 
@@ -100,28 +96,28 @@ impl Drop for Limiter {
 }
 
 impl ResourceLimiter for Limiter {
-    fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
-        let fits = self.memory.grow(current, desired);
-        self.cost.memory.fetch_add(self.memory.granted as u64, Ordering::Relaxed);
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        own_maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        let before = self.memory.used;
+        let fits = own_maximum.is_none_or(|most| desired <= most) && self.memory.grow(current, desired);
+        self.cost.memory.fetch_add((self.memory.used - before) as u64, Ordering::Relaxed);
         self.refused |= !fits;
         Ok(fits)
     }
 
-    fn memory_grow_failed(&mut self, _: wasmtime::Error) -> wasmtime::Result<()> {
-        self.cost.memory.fetch_sub(self.memory.granted as u64, Ordering::Relaxed);
-        self.memory.take_back();
-        Ok(())
-    }
-
-    fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
-        let fits = self.tables.grow(current, desired);
+    fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        own_maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        let fits = own_maximum.is_none_or(|most| desired <= most) && self.tables.grow(current, desired);
         self.refused |= !fits;
         Ok(fits)
-    }
-
-    fn table_grow_failed(&mut self, _: wasmtime::Error) -> wasmtime::Result<()> {
-        self.tables.take_back();
-        Ok(())
     }
 
     fn instances(&self) -> usize {

@@ -91,7 +91,8 @@ impl TopicLister for ComponentLister {
 type Context<'a> = StoreContextMut<'a, State>;
 
 impl State {
-    fn topics(&self) -> wasmtime::Result<Arc<dyn Topics>> {
+    fn topics(&mut self) -> wasmtime::Result<Arc<dyn Topics>> {
+        self.allowance.check()?;
         match &self.sets.topics {
             Some(topics) => Ok(topics.clone()),
             None => bail!("topics can only be asked for while a listing is answered"),
@@ -148,6 +149,7 @@ pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Resu
             name,
             move |mut context: Context<'_>, (one, other): (Resource<Set>, Resource<Set>)| {
                 let state = context.data_mut();
+                state.allowance.check()?;
                 let made = operation(state.set(&one)?, state.set(&other)?);
                 Ok((Ok::<_, String>(state.push(made)?),))
             },
@@ -170,6 +172,7 @@ pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Resu
     })?;
     instance.func_wrap("named", |mut context: Context<'_>, (names,): (Vec<u8>,)| {
         let state = context.data_mut();
+        state.allowance.handle(names.len())?;
         let found = match std::str::from_utf8(&names) {
             Ok(names) => {
                 let names: Vec<&str> = names.split('\n').filter(|name| !name.is_empty()).collect();
@@ -179,8 +182,8 @@ pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Resu
         };
         Ok((state.pushed(found)?,))
     })?;
-    instance.func_wrap("names", |context: Context<'_>, (of, start, limit): (Resource<Set>, u32, u32)| {
-        let state = context.data();
+    instance.func_wrap("names", |mut context: Context<'_>, (of, start, limit): (Resource<Set>, u32, u32)| {
+        let state = context.data_mut();
         let limit = limit.min(NAMES_AT_ONCE) as usize;
         let names = state.topics()?.names(state.set(&of)?, start as usize, limit);
         Ok((names.join("\n").into_bytes(),))

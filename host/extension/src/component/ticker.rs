@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use wasmtime::{Engine, Store, UpdateDeadline};
+use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
 use super::imports::State;
 use crate::said;
@@ -18,6 +18,9 @@ const TICK: Duration = Duration::from_millis(5);
 
 /// After how many ticks [`said::settle`] is called: a second.
 const SETTLE: u32 = 200;
+
+/// Imports look at the time after so many bytes: as many empty lines take some milliseconds.
+pub(super) const BETWEEN_LOOKS: usize = 64 << 10;
 
 /// The running clock; dropping it ends its thread.
 pub(super) struct Ticker {
@@ -58,26 +61,47 @@ pub(super) struct Allowance {
     deadline: Duration,
     /// At the first look: what the thread had run since it began.
     first_look: Option<Duration>,
+    /// Bytes that imports have handled since they looked last.
+    handled: usize,
 }
 
 impl Allowance {
     /// Ends whatever the guest does next once that has run for `deadline`, or up to three ticks longer.
     #[inline]
     pub(super) fn begin(store: &mut Store<State>, deadline: Duration) {
-        store.data_mut().allowance = Self { deadline, first_look: None };
+        store.data_mut().allowance = Self { deadline, ..Self::default() };
         store.set_epoch_deadline(1);
     }
 
     /// Has the store ask [`look`](Self::look) each time that its epoch comes.
     pub(super) fn watch(store: &mut Store<State>) {
-        store.epoch_deadline_callback(|mut store| {
-            let now = clock_gettime(ClockId::ThreadCPUTime);
-            let now = Duration::try_from(now).expect("no thread has run for less than nothing");
-            Ok(store.data_mut().allowance.look(now))
-        });
+        store.epoch_deadline_callback(|mut store| Ok(store.data_mut().allowance.look()));
     }
 
-    fn look(&mut self, now: Duration) -> UpdateDeadline {
+    /// An import is about to do something that may take long. Epochs are only looked at in the guest's own loops and
+    /// functions, and it may call imports one after the other without either.
+    ///
+    /// # Errors
+    /// When the time of the call is up.
+    pub(super) fn check(&mut self) -> wasmtime::Result<()> {
+        self.handled = 0;
+        match self.look() {
+            UpdateDeadline::Interrupt => Err(Trap::Interrupt.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// As [`check`](Self::check), for what takes as long as it has bytes.
+    pub(super) fn handle(&mut self, bytes: usize) -> wasmtime::Result<()> {
+        /// What a call of an import counts as.
+        const CALL_BYTES: usize = 64;
+        self.handled += bytes + CALL_BYTES;
+        if self.handled < BETWEEN_LOOKS { Ok(()) } else { self.check() }
+    }
+
+    fn look(&mut self) -> UpdateDeadline {
+        let now = clock_gettime(ClockId::ThreadCPUTime);
+        let now = Duration::try_from(now).expect("no thread has run for less than nothing");
         let first_look = *self.first_look.get_or_insert(now);
         match self.deadline.saturating_sub(now.saturating_sub(first_look)) {
             Duration::ZERO => UpdateDeadline::Interrupt,

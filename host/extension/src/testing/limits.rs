@@ -15,14 +15,17 @@ const PATIENT: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };
 
 /// The smallest filter, which does this when it is asked about one message alone.
 fn judging(fields: &str, body: &str) -> Vec<u8> {
+    wat::parse_str(as_text(body).replace("(core module $m", &format!("(core module $m {fields}"))).unwrap()
+}
+
+fn as_text(body: &str) -> String {
     let wat = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/wat/accepts-everything.wat");
     let wat = std::fs::read_to_string(wat).unwrap();
     let judge = "(func (export \"judge\") (param $batch i32) (param $len i32) (result i32)";
     let alone = format!(
         "{judge} (if (i32.eq (i32.load (i32.add (local.get $batch) (i32.const 4))) (i32.const 1)) (then {body}))"
     );
-    let with = wat.replace(judge, &alone).replace("(core module $m", &format!("(core module $m {fields}"));
-    wat::parse_str(with).unwrap()
+    wat.replace(judge, &alone)
 }
 
 /// An answer of these bytes, for `judge` to return.
@@ -83,6 +86,23 @@ fn loops_and_recursion_are_cut() {
 }
 
 #[test]
+fn calls_of_imports_are_cut_where_no_loop_is_around_them() {
+    let imports = r#"
+        (import "weir:extension/host@1.0.0"
+            (instance $host (export "log" (func (param "level" u8) (param "text" string)))))
+        (core module $text (memory (export "memory") 128))
+        (core instance $text (instantiate $text))
+        (core func $log (canon lower (func $host "log") (memory $text "memory")))
+        (core module $m (import "host" "log" (func $log (param i32 i32 i32)))"#;
+    let calls = "(call $log (i32.const 0) (i32.const 0) (i32.const 8000000))".repeat(1000);
+    let wat = as_text(&calls).replace("(core module $m", imports).replace(
+        "(instantiate $m)",
+        r#"(instantiate $m (with "host" (instance (export "log" (func $log)))))"#,
+    );
+    cut("logs gigabytes", &wat::parse_str(wat).unwrap(), LIMITS, BrokeKind::Deadline, "its deadline");
+}
+
+#[test]
 fn growth_is_cut() {
     let memory =
         "(loop $again (br_if $again (i32.ne (memory.grow (i32.const 16)) (i32.const -1)))) unreachable";
@@ -96,6 +116,17 @@ fn growth_is_cut() {
         BrokeKind::Memory,
         "memory that it may have",
     );
+}
+
+/// A growth whose size overflows fails before the limit is asked.
+#[test]
+fn a_growth_that_fails_gives_nothing_back() {
+    let grow = |by: i64| format!("(table.grow $t (ref.null func) (i64.const {by}))");
+    let (much, too_much) = (grow(90_000), grow(-1));
+    let twice =
+        format!("(drop {much}) (drop {too_much}) (if (i64.eq {much} (i64.const -1)) (then unreachable))");
+    let component = judging("(table $t i64 1 funcref)", &twice);
+    cut("grows in vain between", &component, PATIENT, BrokeKind::Memory, "memory that it may have");
 }
 
 #[test]
