@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use weir_extension::Broke;
+use weir_extension::{Broke, BrokeKind};
 
 /// After this many batches in a row of which every message broke alone, a filter rests; one that has never given a verdict
 /// after the first …
@@ -44,6 +44,8 @@ pub(crate) struct Breaker {
     proven: bool,
     /// Messages that broke alone since its last verdict, however long ago that was.
     unanswered: usize,
+    /// One of them has taken it until its deadline.
+    was_slow: bool,
 }
 
 /// A [`Breaker`] for all who judge by one chain. As long as its filter works, nobody locks it or writes to it.
@@ -112,9 +114,10 @@ impl Breaker {
         !self.proven || self.unanswered > DISCARDED_IN_A_ROW
     }
 
-    /// Whether the last batch got no verdict at all; those that were judged again do not count.
+    /// Whether the last batch got no verdict at all; those that were judged again do not count, nor do a few
+    /// messages that a proven filter has failed on at once.
     pub(crate) fn has_just_broken(&self, filter: u64) -> bool {
-        self.filter == filter && self.batches > 0
+        self.filter == filter && self.batches > 0 && (self.doubts() || self.was_slow)
     }
 
     /// Whether it had to rest, and has given no verdict since.
@@ -175,6 +178,7 @@ impl Breaker {
             (self.batches, self.messages, self.since) = (0, 0, None);
         }
         self.since.get_or_insert(now);
+        self.was_slow |= broke.kind == BrokeKind::Deadline;
         self.unanswered = self.unanswered.saturating_add(messages);
         self.batches = self.batches.saturating_add(1);
         self.messages = self.messages.saturating_add(messages);
@@ -191,8 +195,6 @@ impl Breaker {
 
 #[cfg(test)]
 mod tests {
-    use weir_extension::BrokeKind;
-
     use super::*;
 
     fn trap() -> Broke {
@@ -236,6 +238,16 @@ mod tests {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
         assert_eq!(breaker.broke(1, MESSAGES - 1, &trap(), now), None, "a few messages say little");
         assert_eq!(breaker.broke(1, 1, &trap(), now), Some(FIRST_REST));
+    }
+
+    #[test]
+    fn one_bad_message_does_not_put_a_proven_filter_among_those_that_loop() {
+        let (mut breaker, now) = (Breaker::default(), Instant::now());
+        breaker.worked(1);
+        breaker.broke(1, 1, &trap(), now);
+        assert!(!breaker.has_just_broken(1));
+        breaker.broke(1, 1, &Broke { kind: BrokeKind::Deadline, ..trap() }, now);
+        assert!(breaker.has_just_broken(1));
     }
 
     #[test]

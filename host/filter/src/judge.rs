@@ -23,6 +23,10 @@ pub(crate) const ONE_BY_ONE: Duration = Duration::from_secs(2);
 /// How long a filter judges for who takes turns, before it is somebody else's.
 const TURN: Duration = Duration::from_millis(200);
 
+/// Where there was no time for all messages of a batch, each that broke stands for so many: a filter that loops on everything
+/// soon rests, and one that loops on the first message does not.
+const STANDS_FOR: usize = 8;
+
 /// What one filter makes of one message.
 pub(crate) enum Answer {
     Accept,
@@ -180,9 +184,11 @@ impl Worker {
             match every_one_broke(&answers) {
                 None => breaker.worked(id),
                 Some(broke) => {
+                    let n_broke = answers.iter().filter_map(Answer::broke).count();
+                    let n_failed = n_asked.min(n_broke * STANDS_FOR);
                     let (rest, doubts) = {
                         let mut breaker = breaker.lock();
-                        let rest = (asking.note)(&mut breaker, id, n_asked, broke, began + clock.elapsed());
+                        let rest = (asking.note)(&mut breaker, id, n_failed, broke, began + clock.elapsed());
                         (rest, breaker.doubts())
                     };
                     if doubts && policy == OnFailure::Discard {

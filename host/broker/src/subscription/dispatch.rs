@@ -401,7 +401,13 @@ async fn judge(
     };
     let pinned = chain.clone();
     let known = whose.clone();
-    let begin = move |worker: &mut Worker| judging::judge(worker, whom, Some(&pinned), &known, tasks);
+    let witness = witness(subscription).await;
+    let begin = move |worker: &mut Worker| {
+        if let Some((entry, first)) = witness.as_ref().zip(tasks.first()) {
+            judging::hear_witness(worker, &pinned, &known, entry, &first.offered);
+        }
+        judging::judge(worker, whom, Some(&pinned), &known, tasks)
+    };
     let judging = engine.workers.judge(&chain, begin).await;
     let mut judged = holding::end(subscription, &chain, judging, under_way).await;
     while let Some(Ok(batch)) = judged {
@@ -415,6 +421,16 @@ async fn judge(
         judged = holding::end(subscription, &chain, judging, under_way).await;
     }
     judged
+}
+
+/// The topic's newest entry, if a filter has broken on all that lies at the cursor.
+async fn witness(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
+    if !subscription.window.lock().tries_new_first() {
+        return None;
+    }
+    let (last, reading) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
+    // If it cannot be read, the next try does without.
+    tokio::task::spawn_blocking(move || reading.read(last, 1, 0)).await.ok()?.ok()?.pop()
 }
 
 fn take_up(

@@ -18,7 +18,7 @@ use weir_store::{Position, StoredEntry, detach};
 use super::aside::Cause;
 use super::joining::Rest;
 use super::naming;
-use super::window::{Indexes, Judged, Parcel, Task, Wait, Want};
+use super::window::{Indexes, Judged, Offered, Parcel, Task, Wait, Want};
 use crate::courtesy::Courtesy;
 use crate::decisions::{OutcomeKind, Page};
 use crate::decoder::{DecodeError, EntryDecoder, OpenedEntry};
@@ -136,6 +136,20 @@ pub(crate) fn judge(
         batch.judge_chunk(worker, whom, chain, whose, chunk, Said::default());
     }
     batch
+}
+
+/// See [`Worker::hear_witness`]. An entry that cannot be opened tells nothing.
+pub(crate) fn hear_witness(
+    worker: &mut Worker,
+    chain: &Pinned,
+    whose: &Whose,
+    entry: &StoredEntry,
+    offered: &Offered,
+) {
+    let Ok(opened) = whose.topic.open(entry) else { return };
+    let mut messages = chain.view();
+    whose.view(&*opened, offered, &mut messages);
+    worker.hear_witness(chain, &messages);
 }
 
 /// Everything is accepted and nothing is to be cut: no thread is needed for that.

@@ -82,3 +82,17 @@ async fn a_part_of_a_batch_behind_a_rejected_entry_spares_what_came_after_it() {
     client.ack_up_to(positions[1]).await;
     assert_eq!(until(&topic, |_| true).await.msg_backlog, 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_of_bad_messages_does_not_stop_a_filter_that_works() {
+    let rig = Rig::with(2, 100_000).await;
+    rig.bind("t", OnFailure::Withhold).await;
+    let topic = rig.topic("t").await;
+    publish(&topic, (0..1200).map(|n| single(&format!("bad{n}")))).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    let stats = until(&topic, |stats| stats.paused.is_some()).await;
+    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1200, 0), "it may be the filter that is bad");
+    publish(&topic, [single("a")]).await;
+    assert_eq!(client.read(1).await, ["a"]);
+    until(&topic, |stats| stats.filter.quarantined_now == 1200).await;
+}

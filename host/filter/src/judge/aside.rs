@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use weir_extension::{Messages, aside};
 
-use super::Batch;
+use super::{Answer, Batch};
 use crate::binding::OnFailure;
-use crate::chain::{Failure, Judgement, Paused, Pinned};
+use crate::chain::{Called, Failure, Judgement, Paused, Pinned};
 use crate::shadow::Rehearsal;
 use crate::workers::Worker;
 
@@ -20,6 +20,24 @@ impl Worker {
     pub fn for_people<T>(work: impl FnOnce(&mut Self) -> T) -> T {
         Rehearsal::stand_back();
         aside(|| work(&mut Self::aside(ONE_BY_ONE)))
+    }
+
+    /// Asks the filters that have had to rest about the last of these messages, from elsewhere in the topic. One that gives
+    /// a verdict works: it is the messages at the cursor that are bad, and they bear the policy. Else a run of them would
+    /// keep all that lies behind it waiting for ever.
+    pub fn hear_witness(&mut self, chain: &Pinned, messages: &Messages<'_>) {
+        let Some(last) = (0..).take(messages.len()).last() else { return };
+        chain.about().begin();
+        for (called, breaker) in chain.filters() {
+            let Ok(Called { filter, .. }) = called else { continue };
+            let has_rested = breaker.failures(filter.id()).is_some_and(|known| known.has_rested(filter.id()));
+            if has_rested
+                && !chain.is_left_alone(filter)
+                && self.ask_aside(filter, messages, &[last]).0.iter().any(Answer::is_verdict)
+            {
+                breaker.worked(filter.id());
+            }
+        }
     }
 
     /// As [`judge`](Self::judge), for nobody: what the chain would make of these messages now. A version on trial is

@@ -64,6 +64,11 @@ impl Window {
         self.new_first = true;
     }
 
+    /// Whether that is being found out.
+    pub(crate) fn tries_new_first(&self) -> bool {
+        self.new_first
+    }
+
     /// Whether something waits that a filter put off, or broke on; or that its producer wants delivered later.
     pub(crate) fn has_put_off(&self) -> bool {
         self.withheld + self.rescheduled > 0
