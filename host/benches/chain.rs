@@ -5,6 +5,7 @@
 //!
 //! Run by `make bench`; exits with 1 when a bar is not held.
 
+use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, Barrier};
@@ -34,9 +35,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// How many times as many messages two workers judge as one does, at least.
 const WORKERS_BAR: f64 = 1.9;
 
-/// Turns of one worker and of two, and how many batches each judges in one.
-const WORKERS_TURNS: usize = 15;
-const WORKERS_BATCHES: usize = 4000;
+/// Turns of one worker and of two, and how long each is.
+const WORKERS_TURNS: usize = 61;
+const WORKERS_TURN: Duration = Duration::from_millis(40);
 
 /// Of each message.
 const PAYLOAD: usize = 1024;
@@ -163,27 +164,29 @@ fn entry_of(messages: &[Message<'_>]) -> Bytes {
     batch.finish(metadata, CompressionType::None).expect("an entry without a codec")
 }
 
-/// Messages a second of so many workers at once, each with a chain's own instances.
-fn rate(chain: &Arc<Chain>, messages: &[Message<'_>], workers: usize) -> f64 {
-    let ready = Barrier::new(workers + 1);
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..workers)
-            .map(|_| {
-                scope.spawn(|| {
-                    let mut judge = judging(Arc::clone(chain), messages);
-                    judge();
-                    ready.wait();
-                    (0..WORKERS_BATCHES).map(|_| judge()).sum::<usize>()
-                })
-            })
-            .collect();
+/// Batches a second of so many threads at once; `worker` makes what the `nth` of them does with each.
+fn rate<W: FnMut() -> usize>(threads: usize, worker: &(impl Fn(usize) -> W + Sync)) -> f64 {
+    let ready = Barrier::new(threads);
+    let work = |nth| {
+        let mut judge = worker(nth);
+        judge();
         ready.wait();
-        let begun = Instant::now();
-        for thread in threads {
-            thread.join().expect("a worker judges");
+        let (begun, mut batches) = (Instant::now(), 0);
+        while begun.elapsed() < WORKERS_TURN {
+            black_box(judge());
+            batches += 1;
         }
-        (workers * WORKERS_BATCHES * messages.len()) as f64 / begun.elapsed().as_secs_f64()
+        f64::from(batches) / begun.elapsed().as_secs_f64()
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..threads).map(|nth| scope.spawn(move || work(nth))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("a worker judges")).sum()
     })
+}
+
+/// How many times as much two threads do as one.
+fn scaling<W: FnMut() -> usize>(worker: impl Fn(usize) -> W + Sync) -> f64 {
+    median((0..WORKERS_TURNS).map(|_| rate(2, &worker) / rate(1, &worker)).collect())
 }
 
 #[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
@@ -226,11 +229,13 @@ fn main() -> ExitCode {
     let mut held = compare(alternatives);
 
     println!("messages a second of two workers, as many times as of one; median of {WORKERS_TURNS} turns\n");
+    println!("{:<34}{:>23.2}x", "direct call", scaling(|_| baseline(&messages).run));
     for (form, of) in &forms {
-        let chain = of.chain(&THREE[..1]);
-        let ratios =
-            (0..WORKERS_TURNS).map(|_| rate(&chain, &messages, 2) / rate(&chain, &messages, 1)).collect();
-        let ratio = median(ratios);
+        // Two subscriptions with one filter: each is judged by one worker at a time. Pulls of a RocketMQ group are not.
+        let chains = [(); 2].map(|()| of.chain(&THREE[..1]));
+        let shared = scaling(|_| judging(Arc::clone(&chains[0]), &messages));
+        println!("{:<34}{shared:>23.2}x", format!("{form}, both for one group"));
+        let ratio = scaling(|nth| judging(Arc::clone(&chains[nth]), &messages));
         held &= ratio >= WORKERS_BAR;
         let verdict = if ratio >= WORKERS_BAR { "held" } else { "NOT HELD" };
         println!("{form:<34}{ratio:>23.2}x  at least {WORKERS_BAR}x {verdict}");

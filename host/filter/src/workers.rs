@@ -41,6 +41,9 @@ const MAX_HELD_SOONER: usize = 4;
 /// The most threads of one standing that may be held at once and have another in their place. Beyond, there are fewer.
 const MAX_HELD: usize = 16;
 
+/// A thread without work closes the instances of versions that have gone after so long.
+const IDLE: Duration = Duration::from_secs(1);
+
 struct Job {
     work: Box<dyn FnOnce(&mut Worker) + Send>,
     /// Who wants to be told if a filter holds it.
@@ -316,7 +319,16 @@ impl Thread {
 fn work(own: Standing, queues: &Queues, seat: &Arc<Seat>) {
     let (mut worker, jobs) = (Worker::on(seat), queues.of(own));
     while !seat.is_replaced() {
-        let Ok(Some(job)) = jobs.recv() else { break };
+        let job = match jobs.recv_timeout(IDLE) {
+            Ok(Some(job)) => job,
+            Ok(None) | Err(RecvTimeoutError::Disconnected) => break,
+            Err(RecvTimeoutError::Timeout) => {
+                seat.begin(None);
+                worker.forget_gone();
+                seat.rest();
+                continue;
+            }
+        };
         if job.watched.as_ref().is_some_and(Watched::is_unwanted) {
             continue;
         }

@@ -151,13 +151,13 @@ fn a_library_that_panics_wherever_it_can_harms_nobody() {
     assert_eq!([client.receive(), client.receive(), client.receive()], [0, 2, 3]);
     let stats = weir.stats("public/default/panics")["subscriptions"]["s"].clone();
     assert_eq!(stats["filterBrokeDiscardedMsgCount"], 1, "{stats}");
-    // Its instances go with the next batch of whoever judges.
+    // Its instances go once the subscription has judged by another one, also on threads that get no more work.
     let path = format!("/weir/v1/extensions/{CLASS}?force=true");
     assert_eq!(weir.call("DELETE", &path, b"").status, 204);
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
+    client.publish("accept");
+    client.receive();
     wait::until("the panic to be told", || {
-        client.publish("accept");
-        client.receive();
         let log = weir.log();
         if log.iter().any(|line| line.contains("told to panic in drop")) {
             Ok(())

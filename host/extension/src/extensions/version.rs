@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -150,20 +150,33 @@ pub struct Counts {
     pub times: Times,
 }
 
-/// Relaxed atomics, added to once a batch: no reader needs them to agree with each other.
+/// Threads count in so many places, by turns as they come: two that add to one line of memory take it from each other with
+/// each batch. That is 2 KiB a version; with more threads than this, some share.
+const STRIPES: usize = 8;
+
+/// What is added to once a batch, by one thread mostly.
 #[derive(Default)]
-pub(super) struct Counters {
+#[repr(align(128))]
+struct Stripe {
     calls: AtomicU64,
     accepted: AtomicU64,
     rejected: AtomicU64,
     rescheduled: AtomicU64,
-    broke: AtomicU64,
-    passed_alone: AtomicU64,
     answered: AtomicU64,
-    late_calls: AtomicU64,
-    broken_calls: [AtomicU64; BrokeKind::ALL.len()],
     nanos: AtomicU64,
     times: Histogram,
+}
+
+/// Relaxed atomics: no reader needs them to agree with each other.
+#[derive(Default)]
+pub(super) struct Counters {
+    stripes: [Stripe; STRIPES],
+    /// Whether it has given a verdict.
+    works: AtomicBool,
+    broke: AtomicU64,
+    passed_alone: AtomicU64,
+    late_calls: AtomicU64,
+    broken_calls: [AtomicU64; BrokeKind::ALL.len()],
     instances: AtomicU64,
     calls_away: AtomicU64,
     cost: Arc<Cost>,
@@ -354,10 +367,8 @@ impl Configured {
 
     /// On how many messages its version has broken, of whatever topics, if that has never given a verdict; else 0.
     pub fn only_broke(&self) -> u64 {
-        let Counters { accepted, rejected, rescheduled, broke, .. } = &*self.counters;
-        let is_none = |count: &AtomicU64| count.load(Ordering::Relaxed) == 0;
-        let has_verdict = ![accepted, rejected, rescheduled].into_iter().all(is_none);
-        if has_verdict { 0 } else { broke.load(Ordering::Relaxed) }
+        let Counters { works, broke, .. } = &*self.counters;
+        if works.load(Ordering::Relaxed) { 0 } else { broke.load(Ordering::Relaxed) }
     }
 
     /// Whether it has given a verdict with this configuration, on whatever topic.
@@ -441,7 +452,9 @@ impl Configured {
                 flag.store(true, Ordering::Relaxed);
             }
         };
-        note(&self.works, tally.accepted + tally.rejected + tally.rescheduled > 0);
+        let works = tally.accepted + tally.rejected + tally.rescheduled > 0;
+        note(&self.counters.works, works);
+        note(&self.works, works);
         note(&self.broke, tally.broke > 0);
     }
 }
@@ -476,18 +489,21 @@ impl Counts {
 
 impl Counters {
     fn add(&self, tally: &Tally) {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        thread_local!(static STRIPE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % STRIPES);
+        let own = STRIPE.with(|stripe| &self.stripes[*stripe]);
         if tally.calls > 0 {
-            self.times.add(tally.elapsed);
+            own.times.add(tally.elapsed);
         }
         let pairs = [
-            (&self.calls, tally.calls),
-            (&self.accepted, tally.accepted),
-            (&self.rejected, tally.rejected),
-            (&self.rescheduled, tally.rescheduled),
+            (&own.calls, tally.calls),
+            (&own.accepted, tally.accepted),
+            (&own.rejected, tally.rejected),
+            (&own.rescheduled, tally.rescheduled),
             (&self.broke, tally.broke),
             (&self.passed_alone, tally.passed_alone),
-            (&self.answered, tally.answered),
-            (&self.nanos, u64::try_from(tally.elapsed.as_nanos()).unwrap_or(u64::MAX)),
+            (&own.answered, tally.answered),
+            (&own.nanos, u64::try_from(tally.elapsed.as_nanos()).unwrap_or(u64::MAX)),
         ];
         for (counter, n) in pairs.into_iter().chain(self.broken_calls.iter().zip(tally.broken_calls)) {
             if n > 0 {
@@ -498,25 +514,27 @@ impl Counters {
 
     pub(super) fn read(&self) -> Counts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let sum = |of: fn(&Stripe) -> &AtomicU64| self.stripes.iter().map(of).map(read).sum::<u64>();
         let broken = BrokeKind::ALL.iter().zip(&self.broken_calls);
-        let (accepted, rejected) = (read(&self.accepted), read(&self.rejected));
-        let (rescheduled, broke) = (read(&self.rescheduled), read(&self.broke));
-        let times = self.times.read();
+        let (accepted, rejected) = (sum(|stripe| &stripe.accepted), sum(|stripe| &stripe.rejected));
+        let (rescheduled, broke) = (sum(|stripe| &stripe.rescheduled), read(&self.broke));
+        let mut times = Times::default();
+        self.stripes.iter().for_each(|stripe| times.add(&stripe.times.read()));
         Counts {
-            calls: read(&self.calls),
+            calls: sum(|stripe| &stripe.calls),
             messages: accepted + rejected + rescheduled + broke,
             accepted,
             rejected,
             rescheduled,
             broke,
             passed_alone: read(&self.passed_alone),
-            answered: read(&self.answered),
+            answered: sum(|stripe| &stripe.answered),
             late_calls: read(&self.late_calls),
             broken_calls: broken
                 .map(|(kind, counter)| (kind.as_str().to_owned(), read(counter)))
                 .filter(|(_, n)| *n > 0)
                 .collect(),
-            micros: read(&self.nanos) / 1000,
+            micros: sum(|stripe| &stripe.nanos) / 1000,
             p50_micros: times.percentile(50),
             p99_micros: times.percentile(99),
             instances: read(&self.instances),

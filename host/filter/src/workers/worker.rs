@@ -43,7 +43,8 @@ pub struct Worker {
 }
 
 struct Warm {
-    instance: Box<dyn MessageFilter>,
+    /// `None` during a call, and after one that broke.
+    instance: Option<Box<dyn MessageFilter>>,
     of: Weak<Configured>,
     last_use: u64,
 }
@@ -153,18 +154,25 @@ impl Worker {
 
     /// The warm instance of that id, if there is one; it is the caller's.
     pub(crate) fn take(&mut self, id: u64) -> Option<Box<dyn MessageFilter>> {
-        self.instances.remove(&id).map(|warm| warm.instance)
+        self.instances.get_mut(&id)?.instance.take()
     }
 
     /// Keeps an instance for the next batch, and lets those go whose version has gone.
     pub(crate) fn keep(&mut self, of: &Arc<Configured>, instance: Box<dyn MessageFilter>) {
         self.uses += 1;
-        if self.instances.len() >= MAX_INSTANCES {
+        // Its place stays between calls: the count of references is shared by all threads.
+        let new = || Warm { instance: None, of: Arc::downgrade(of), last_use: 0 };
+        let warm = self.instances.entry(of.id()).or_insert_with(new);
+        (warm.instance, warm.last_use) = (Some(instance), self.uses);
+        self.forget_gone();
+        if self.instances.len() > MAX_INSTANCES {
             let oldest = self.instances.iter().min_by_key(|(_, warm)| warm.last_use).map(|(id, _)| *id);
             oldest.and_then(|id| self.instances.remove(&id));
         }
+    }
+
+    /// Lets the instances go whose version has gone.
+    pub(super) fn forget_gone(&mut self) {
         self.instances.retain(|_, warm| warm.of.strong_count() > 0);
-        let warm = Warm { instance, of: Arc::downgrade(of), last_use: self.uses };
-        self.instances.insert(of.id(), warm);
     }
 }
