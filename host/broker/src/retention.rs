@@ -115,7 +115,7 @@ pub(crate) async fn look_after<T: Send + Sync + 'static>(
                 if let Err(error) = topic.look_after(retention, now(), &|| !stop.is_cancelled()) {
                     tracing::warn!(topic = %topic.name(), %error, "ledgers not looked after; trying again later");
                     // What the store cannot do for one topic it cannot do for the next.
-                    if topic.core().log.paused().is_some() {
+                    if topic.core().log.paused().is_some_and(|paused| paused.is_of_everything()) {
                         return;
                     }
                 }

@@ -6,9 +6,11 @@
 //! keeps failing. Opened anew it holds all that was acknowledged, and perhaps what failed last.
 //!
 //! It is taken for good again once it has written something, and a file beside it as large as a group of
-//! entries: on a disk with room for a few bytes each next write would fail like the one before.
+//! entries: on a disk with room for a few bytes each next write would fail like the one before. Where that room
+//! comes from on a full disk is in `reserve`.
 
 mod removal;
+mod reserve;
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -23,7 +25,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::entries::TopicId;
 use crate::files::{Cut, Files, Piece};
-use crate::health::Health;
+use crate::health::{FULL, Health};
 use crate::journal;
 use crate::layout::{self, TopicState};
 use crate::ledgers::trim::Floor;
@@ -50,6 +52,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const ROOM_BYTES: usize = 8 << 20;
 /// Where that is tried out, beside the engine's folder.
 const ROOM_FILE: &str = "room";
+/// Between two looks for room while the reserve is given up.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// Between two looks whether the folder is still there, for writes that are not synced.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 /// The store's counter that is written to see whether the engine writes.
@@ -171,6 +175,8 @@ pub(crate) enum Point {
     Written,
     /// When a failed engine is opened anew.
     Reopen,
+    /// When it is asked whether there is room for entries.
+    Room,
     /// When this step of an offload is done.
     Offload(Step),
 }
@@ -234,6 +240,8 @@ struct State {
     engine: Option<Engine>,
     /// Whether writes are refused: until the engine is open again and has written something.
     failed: bool,
+    /// Whether entries are refused, and nothing else: the disk is full but for its reserve.
+    is_full: bool,
     /// Failures since the last commit that went well.
     failures: u32,
     /// All failures since the start.
@@ -266,8 +274,11 @@ impl Disk {
     }
 
     pub(crate) fn open(folder: &Path, lock: File, faults: Faults) -> Result<Self, StoreError> {
-        let state = State { engine: Some(Engine::open(folder, 0)?), failed: false, failures: 0, ever: 0 };
-        Ok(Self {
+        // First: opening the engine takes room.
+        let has_room = has_room(folder, &faults);
+        let engine = Some(Engine::open(folder, 0)?);
+        let state = State { engine, failed: false, is_full: false, failures: 0, ever: 0 };
+        let disk = Self {
             folder: folder.to_owned(),
             files: Files::open(folder.with_file_name(LEDGERS_FOLDER))?,
             state: RwLock::new(state),
@@ -276,7 +287,9 @@ impl Disk {
             faults,
             lock,
             looked_at: Mutex::new(Instant::now()),
-        })
+        };
+        disk.works(&mut disk.state.write(), has_room);
+        Ok(disk)
     }
 
     pub(crate) fn health(&self) -> Arc<Health> {
@@ -434,7 +447,7 @@ impl Disk {
     /// Whether writes fail at this moment, and how many writes and tries to recover failed since the start.
     pub(crate) fn failures(&self) -> (bool, u64) {
         let state = self.state.read();
-        (state.failed, state.ever)
+        (state.failed || state.is_full, state.ever)
     }
 
     /// Notes a failure of a write; gives it back.
@@ -493,11 +506,11 @@ impl Disk {
             if self.health.retry_at().is_some_and(|at| Instant::now() < at) {
                 return Err(self.refusal());
             }
+            let has_room = self.check_place().is_ok() && has_room(&self.folder, &self.faults);
             let tried = self.reopen(&mut state);
             match &tried {
                 Ok(()) => {
-                    state.failed = false;
-                    self.health.recovered();
+                    self.works(&mut state, has_room);
                     tracing::info!(folder = %self.folder.display(), "the store is open again after a failed write");
                 }
                 Err(error) => {
@@ -511,6 +524,33 @@ impl Disk {
             self.tell();
             self.refusal()
         })
+    }
+
+    /// As [`recover`](Self::recover), for who would append; looks for room if there was none, and that is due.
+    ///
+    /// # Errors
+    /// When no entries are taken.
+    pub(crate) fn take_entries(&self) -> Result<(), StoreError> {
+        self.recover()?;
+        if !self.state.read().is_full {
+            return Ok(());
+        }
+        let mut state = self.state.write();
+        if !state.failed && self.health.retry_at() <= Some(Instant::now()) {
+            self.works(&mut state, has_room(&self.folder, &self.faults));
+        }
+        if state.is_full { Err(self.refusal()) } else { Ok(()) }
+    }
+
+    /// The engine writes; entries, too, if there is room.
+    fn works(&self, state: &mut State, has_room: bool) {
+        match (state.is_full, has_room) {
+            (false, false) => tracing::error!("{FULL}"),
+            (true, true) => tracing::info!("the disk has room again"),
+            _ => {}
+        }
+        (state.failed, state.is_full) = (false, !has_room);
+        if has_room { self.health.recovered() } else { self.health.failed(FULL, Instant::now() + FULL_PAUSE) }
     }
 
     /// Opens the engine anew and has it write. As long as there is no room the old one stays, and reads.
@@ -586,6 +626,12 @@ impl Disk {
         }
         Ok(())
     }
+}
+
+/// Whether there is room for entries beside the engine's folder. Where that cannot be told, writing will.
+fn has_room(engine: &Path, faults: &Faults) -> bool {
+    faults.check(Point::Room).is_ok()
+        && reserve::hold_or_give_up(engine.parent().unwrap_or(engine)).unwrap_or(true)
 }
 
 fn pause_after(failures: u32) -> Duration {

@@ -19,6 +19,16 @@ pub struct Paused {
     pub retry_in: Duration,
 }
 
+/// The cause while the disk is full but for its reserve.
+pub(crate) const FULL: &str = "the disk is full (to acknowledge, delete or offload makes room)";
+
+impl Paused {
+    /// Whether cursors and records are refused, too, and not entries alone.
+    pub fn is_of_everything(&self) -> bool {
+        *self.cause != *FULL
+    }
+}
+
 /// At least one: "0 s" would be over before it is read.
 fn seconds(retry_in: Duration) -> u64 {
     retry_in.as_millis().div_ceil(1000).try_into().unwrap_or(u64::MAX).max(1)

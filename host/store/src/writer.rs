@@ -93,7 +93,7 @@ impl Writer {
                 Work::Run(task) => task(&mut self),
                 Work::Sync => self.syncer.sync(),
                 // What became of it is logged there.
-                Work::Recover => drop(self.disk.recover()),
+                Work::Recover => drop(self.disk.take_entries()),
                 Work::Stop => return,
             }
         }
@@ -103,7 +103,9 @@ impl Writer {
     fn write(&mut self, appends: Vec<Append>, durability: Durability) -> bool {
         let (entries, bytes) = (appends.len(), appends.iter().map(|append| append.bytes.len()).sum());
         let (disk, begun) = (self.disk.clone(), Instant::now());
-        let result = disk.commit_entries(durability, |engine, batch| self.fill(engine, batch, &appends));
+        let result = disk.take_entries().and_then(|()| {
+            disk.commit_entries(durability, |engine, batch| self.fill(engine, batch, &appends))
+        });
         let is_synced = matches!(result, Ok((_, Durability::Machine)));
         let sync = (result.is_ok() && durability == Durability::Machine).then(|| begun.elapsed());
         // Before anybody is answered: who gives back the room that he took for an entry finds that there is room.

@@ -92,7 +92,9 @@ impl Subscription {
         change: impl Fn(&Self, &[(MessagePlace, u32)]),
     ) -> Result<(u64, u64), BrokerError> {
         // What cannot be written now would be told as failed, and done later.
-        if let Some(paused) = self.topic.log.paused() {
+        if let Some(paused) = self.topic.log.paused()
+            && paused.is_of_everything()
+        {
             return Err(StoreError::Paused(paused).into());
         }
         let deleted = self.deleted.lock();

@@ -145,3 +145,27 @@ fn what_follows_a_failed_append_of_its_series_is_not_stored() {
     }
     assert_eq!(payloads(&store, A), ["of another", "m0", "m1", "m2"]);
 }
+
+#[test]
+fn a_full_disk_takes_what_gives_room_back_and_no_entries() {
+    let folder = folder();
+    let failing = Arc::new(Mutex::new(Vec::new()));
+    let plan = Arc::clone(&failing);
+    let store = open_failing(&folder, move |point| plan.lock().contains(&point));
+    append(&store, A, b"old", 1).unwrap();
+    *failing.lock() = vec![Point::Written, Point::Sync, Point::Room];
+    append(&store, A, b"too much", 1).unwrap_err();
+    // The reserve is given up.
+    *failing.lock() = vec![Point::Room];
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    while !append(&store, B, b"refused", 1).unwrap_err().to_string().contains("the disk is full") {
+        assert!(std::time::Instant::now() < deadline, "{:?}", store.entries().paused());
+    }
+    store.entries().forget(A).unwrap();
+    assert!(store.entries().remove(A, &|| true).unwrap());
+    assert!(!store.entries().paused().unwrap().is_of_everything());
+    failing.lock().clear();
+    until_recovered(&store);
+    append(&store, B, b"new", 1).unwrap();
+    assert_eq!(payloads(&store, B), ["new"]);
+}
