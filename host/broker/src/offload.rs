@@ -159,6 +159,12 @@ fn sweep(offloads: &Offloads, go_on: &dyn Fn() -> bool) -> Result<(), weir_store
         offloads.tally.orphans.fetch_add(swept.orphans, Ordering::Relaxed);
         tracing::warn!(objects = swept.orphans, names = ?swept.names, "objects that nothing knew of were deleted");
     }
+    if !swept.foreign.is_empty() {
+        tracing::error!(
+            names = ?swept.foreign,
+            "objects were not written from this data folder, and stay: is it a backup? Delete them if no other copy needs them"
+        );
+    }
     for (topic, ledger) in &swept.to_offload_again {
         tracing::warn!(topic = topic.0, ledger, "the object of a ledger is gone; it is offloaded again");
     }

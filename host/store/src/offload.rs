@@ -26,8 +26,10 @@
 //! | `reader` | entries out of objects: kept for a while, fetched ahead |
 //! | `tiers` | reading and counting across disk and objects |
 //! | `rows` | which ledgers are offloaded, as written down |
+//! | `attempts` | which objects were written from this data folder |
 //! | `sweep` | deleting objects that no ledger needs |
 
+mod attempts;
 mod cloud;
 mod copy;
 mod folder;
@@ -63,6 +65,7 @@ use crate::store::{Store, StoreError};
 pub use place::{Address, AddressError, PlaceError};
 pub use sweep::Swept;
 
+use attempts::Attempts;
 use place::Place;
 use reader::Reader;
 
@@ -164,12 +167,6 @@ pub(crate) struct ObjectId {
     pub(crate) topic: TopicId,
     pub(crate) ledger: u64,
     pub(crate) attempt: u64,
-}
-
-impl ObjectId {
-    fn new(topic: TopicId, ledger: u64) -> Result<Self, StoreError> {
-        Ok(Self { topic, ledger, attempt: random()? })
-    }
 }
 
 pub(crate) fn random() -> Result<u64, StoreError> {
@@ -336,6 +333,7 @@ impl From<ObjectError> for StoreError {
 pub(crate) struct Objects {
     pub(crate) reader: Arc<Reader>,
     compression: Compression,
+    attempts: Attempts,
     /// Objects that are being written: they are not to be deleted, although nothing needs them yet.
     under_way: Mutex<HashSet<ObjectId>>,
 }
@@ -409,6 +407,7 @@ impl Store {
         let objects = Objects {
             reader: Arc::new(Reader::new(Arc::new(place), options.cache_bytes)),
             compression: options.compression,
+            attempts: Attempts::new()?,
             under_way: Mutex::default(),
         };
         let said_before = || io::Error::other("where ledgers go to was said before").into();

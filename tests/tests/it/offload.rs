@@ -5,6 +5,7 @@ mod azure;
 mod crash;
 mod policies;
 mod s3;
+mod sweep;
 
 use std::path::PathBuf;
 
@@ -104,6 +105,13 @@ fn until_ended(weir: &Weir, topic: &str) -> Value {
         status if status["status"] == "RUNNING" => Err(status.to_string()),
         status => Ok(status),
     })
+}
+
+fn until_logged(weir: &Weir, text: &str) {
+    wait::until(&format!("the log to say {text:?}"), || {
+        let log = weir.log().join("\n");
+        if log.contains(text) { Ok(()) } else { Err(log) }
+    });
 }
 
 /// What a command says on both outputs, and whether it went well.

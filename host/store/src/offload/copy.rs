@@ -103,16 +103,13 @@ impl Offload {
         told: &(dyn Fn(u64) -> bool + Sync),
     ) -> Result<Offloaded, StoreError> {
         let objects = self.objects()?;
-        let object = ObjectId::new(topic, ledger)?;
+        let object = objects.attempts.next(topic, ledger);
         let refuse = |why| StoreError::CannotOffload { ledger, why };
         let under_way = UnderWay::begin(objects, object).ok_or(refuse("is being offloaded already"))?;
         // Behind that: another one may have come to its end just now.
         let row = self.closed(topic, ledger, in_place_of)?;
         let disk = &self.log.disk;
-        disk.commit(Durability::Machine, |engine, batch| {
-            rows::disown(engine, batch, object, "");
-            Ok(())
-        })?;
+        objects.attempts.begin(disk, object)?;
         disk.pass(Step::Begun)?;
         let mut turns = self.log.traffic().turns();
         let object_bytes =

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::place::Place;
-use super::{Local, ObjectId, Objects, Offload, PlaceError, Step, rows};
+use super::{Local, ObjectId, Objects, Offload, PlaceError, Step, attempts, rows};
 use crate::disk::Durability;
 use crate::entries::TopicId;
 use crate::layout::{self, ObjectRow};
@@ -26,6 +26,8 @@ pub struct Swept {
     pub orphans: u64,
     /// The names of the first hundred of those.
     pub names: Vec<String>,
+    /// Objects that nothing knows of and that were not written from this data folder: they stay. The first hundred.
+    pub foreign: Vec<String>,
     /// Ledgers whose object is gone while local disk still has them: it keeps them until they are offloaded again.
     pub to_offload_again: Vec<(TopicId, u64)>,
     /// Ledgers that are lost: their object is gone, and local disk has them no more.
@@ -119,7 +121,7 @@ impl Offload {
         upload.map_err(|_not_text| StoreError::damaged("the name of an upload is not text"))
     }
 
-    /// Compares what the object store has of ours with what is written down: deletes objects that nothing knows of
+    /// Compares what the object store has of ours with what is written down: deletes our objects that nothing knows of
     /// (a store may do late what it said had failed), and finds ledgers whose object is gone. Lists all objects.
     /// What the store does not do for one of them is left to the next call.
     ///
@@ -139,6 +141,10 @@ impl Offload {
                 let row = disk.read(|engine| rows::object(engine, object.topic, object.ledger))?;
                 if row.is_some_and(|row| row.attempt == object.attempt) {
                     offloaded += 1;
+                } else if !attempts::is_ours(disk, object)? {
+                    if swept.foreign.len() < MAX_NAMES {
+                        swept.foreign.push(name.to_owned());
+                    }
                 } else if let Err(error) = place.delete(name) {
                     refused.pass_over(place, name, error)?;
                 } else {

@@ -69,6 +69,16 @@ impl Fixture {
         }
     }
 
+    /// The name of an object that was begun, given up and deleted: a store may bring it into being after that.
+    fn forgotten(&self) -> String {
+        let offload = self.offload();
+        let attempts = &offload.objects().unwrap().attempts;
+        let object = attempts.next(A, self.at[0].ledger);
+        attempts.begin(&offload.log.disk, object).unwrap();
+        offload.clean(GO_ON).unwrap();
+        object.to_string()
+    }
+
     /// Names of the objects that there are after cleaning.
     fn cleaned(&self) -> Vec<String> {
         self.offload().clean(GO_ON).unwrap();
@@ -236,12 +246,11 @@ fn a_sweep_removes_what_nothing_knows_of_and_finds_what_is_missing() {
     let f = Fixture::new(45, 10);
     f.offload_all();
     let names = f.objects.names();
-    let orphan = ObjectId::new(A, f.at[0].ledger).unwrap().to_string();
+    let [orphan, parts] = [(); 2].map(|()| f.forgotten());
     f.objects.plant(&orphan);
     // Somebody else's is not touched.
     f.objects.plant("README");
     // The process ended when its first part was about to go.
-    let parts = ObjectId::new(A, f.at[0].ledger).unwrap().to_string();
     f.objects.plant_parts(&parts);
     let swept = f.offload().sweep(GO_ON).unwrap();
     assert_eq!(swept, Swept { objects: 6, orphans: 2, names: vec![orphan, parts], ..Swept::default() });
@@ -459,7 +468,7 @@ fn an_object_that_cannot_be_deleted_keeps_no_other() {
     assert_eq!(f.cleaned(), names[2..]);
 
     // The same for what nothing knows of, and for what is missing.
-    let orphans = [1, 2].map(|attempt| ObjectId { topic: A, ledger: 0, attempt }.to_string());
+    let orphans = [(); 2].map(|()| f.forgotten());
     orphans.iter().for_each(|orphan| f.objects.plant(orphan));
     f.objects.refuse(&orphans[0]);
     assert_eq!(f.offload().sweep(GO_ON).unwrap().names, orphans[1..]);
