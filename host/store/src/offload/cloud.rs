@@ -5,6 +5,7 @@
 
 mod unfinished;
 
+use std::error::Error as _;
 use std::fmt;
 use std::future::Future;
 use std::io::{self, Write};
@@ -42,8 +43,10 @@ use crate::traffic::Traffic;
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const MAX_RETRIES: usize = 4;
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// A request brings or takes some MiB.
+/// A request has so long …
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+/// … and one that sends has a second more for each so many bytes: several parts share a line that may be slow.
+const SLOWEST_BYTES: u64 = 32 << 10;
 
 /// Threads that talk to the store.
 const THREADS: usize = 2;
@@ -435,6 +438,8 @@ impl HttpService for Requests {
             parts.uri.to_string().parse().map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let mut request = reqwest::Request::new(parts.method, address);
         *request.headers_mut() = parts.headers;
+        let sending = Duration::from_secs(body.content_length() as u64 / SLOWEST_BYTES);
+        *request.timeout_mut() = Some(ANSWER_WITHIN + sending);
         let body = Paced { body, traffic: Arc::clone(&self.traffic), rest: None };
         *request.body_mut() = Some(reqwest::Body::wrap(body));
         let mut answer = self.client.execute(request).await.map_err(error)?;
@@ -463,7 +468,12 @@ fn error(error: reqwest::Error) -> HttpError {
         error if error.is_connect() => HttpErrorKind::Connect,
         _ => HttpErrorKind::Interrupted,
     };
-    HttpError::new(kind, error.without_url())
+    let error = error.without_url();
+    // Its own words are the same whatever has happened.
+    match iter::successors(error.source(), |cause| (*cause).source()).last() {
+        Some(cause) => HttpError::new(kind, io::Error::other(format!("{error}: {cause}"))),
+        None => HttpError::new(kind, error),
+    }
 }
 
 #[cfg(test)]

@@ -32,8 +32,11 @@ impl Folder {
         fs::create_dir_all(&path)?;
         for file in fs::read_dir(&path)? {
             let path = file?.path();
-            if path.to_string_lossy().ends_with(PART) {
-                fs::remove_file(path)?;
+            if path.to_string_lossy().ends_with(PART)
+                && let Err(error) = fs::remove_file(&path)
+            {
+                // A folder that cannot be written is still read.
+                tracing::warn!(path = %path.display(), %error, "an object that was never finished stays");
             }
         }
         Ok(Self { path, traffic })
@@ -64,10 +67,10 @@ impl Keeps for Folder {
     }
 
     fn delete(&self, name: &str) -> Result<(), PlaceError> {
-        match fs::remove_file(self.path.join(name)) {
+        ["", PART].iter().try_for_each(|end| match fs::remove_file(self.path.join(format!("{name}{end}"))) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(name, &error)),
             _ => Ok(()),
-        }
+        })
     }
 
     fn list(&self, each: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError> {
@@ -155,7 +158,7 @@ impl Unfinished for Writing<'_> {
 impl Drop for Writing<'_> {
     fn drop(&mut self) {
         if !self.finished {
-            // If it cannot be removed now, the next start does it.
+            // If it cannot be removed now, it goes when its object is deleted.
             let _left = fs::remove_file(&self.part);
         }
     }
@@ -193,9 +196,13 @@ mod tests {
         fs::write(folder.path().join("a/b/three.part"), "left by a crash").unwrap();
         let store = Folder::open(folder.path().join("a/b"), Arc::default()).unwrap();
         assert_eq!(fs::read_dir(folder.path().join("a/b")).unwrap().count(), 1);
+        fs::write(folder.path().join("a/b/one.part"), "could not be removed").unwrap();
         for _ in 0..2 {
             store.delete("one").unwrap();
         }
+        assert_eq!(fs::read_dir(folder.path().join("a/b")).unwrap().count(), 0);
+        fs::create_dir(folder.path().join("a/b/cannot-be-removed.part")).unwrap();
+        let store = Folder::open(folder.path().join("a/b"), Arc::default()).unwrap();
         assert_eq!(names(&store), Vec::<String>::new());
     }
 }

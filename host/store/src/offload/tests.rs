@@ -402,6 +402,12 @@ fn a_store_that_does_not_answer_keeps_nobody_from_what_is_on_disk() {
     f.offload().read_first(A, ReadFirst::Objects);
     assert_eq!(f.seen(), before);
     f.objects.set(Trouble::Nothing);
+    f.objects.take_reads();
+    assert_eq!(
+        (f.rig.entries(A).len(), f.objects.take_reads()),
+        (45, vec![]),
+        "it is not asked again so soon"
+    );
     f.offload().drop_local(A, f.at[10].ledger, GO_ON).unwrap();
     f.objects.set(Trouble::Unreachable);
     assert_eq!(

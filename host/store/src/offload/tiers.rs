@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::ops::Bound;
+use std::time::{Duration, Instant};
 
 use fjall::{Guard, Readable, Snapshot};
 use parking_lot::RwLock;
@@ -16,7 +17,10 @@ use crate::layout::{self, ObjectRow, Run};
 use crate::log::{FIRST, LAST, Log};
 use crate::store::StoreError;
 
-/// The topics that have offloaded ledgers; some 40 bytes each. Held for moments.
+/// So long after an object could not be read, local disk comes first: a store that hangs costs each read a minute.
+const DISK_FIRST_FOR: Duration = Duration::from_secs(600);
+
+/// The topics that have offloaded ledgers; some 60 bytes each. Held for moments.
 #[derive(Default)]
 pub(crate) struct Tiers(RwLock<HashMap<TopicId, Tier>>);
 
@@ -25,11 +29,13 @@ struct Tier {
     /// The last offloaded ledger, or one behind it.
     last: Option<u64>,
     first: ReadFirst,
+    /// When an object of it could not be read.
+    failed_at: Option<Instant>,
 }
 
 impl Tiers {
     pub(crate) fn new(last: Vec<(TopicId, u64)>) -> Self {
-        let tier = |(topic, last)| (topic, Tier { last: Some(last), first: ReadFirst::default() });
+        let tier = |(topic, last)| (topic, Tier { last: Some(last), ..Tier::default() });
         Self(RwLock::new(last.into_iter().map(tier).collect()))
     }
 
@@ -55,7 +61,13 @@ impl Tiers {
 
     /// Where a topic is read from first, if it has offloaded ledgers at or behind this one.
     fn at(&self, topic: TopicId, ledger: u64) -> Option<ReadFirst> {
-        self.0.read().get(&topic).filter(|tier| tier.last >= Some(ledger)).map(|tier| tier.first)
+        let tier = self.0.read().get(&topic).copied().filter(|tier| tier.last >= Some(ledger))?;
+        let has_failed = tier.failed_at.is_some_and(|at| at.elapsed() < DISK_FIRST_FOR);
+        Some(if has_failed { ReadFirst::Disk } else { tier.first })
+    }
+
+    fn object_failed(&self, topic: TopicId) {
+        self.0.write().entry(topic).and_modify(|tier| tier.failed_at = Some(Instant::now()));
     }
 }
 
@@ -195,7 +207,10 @@ impl Log {
             match read {
                 Ok(()) => from = begin(ledger + 1),
                 Err(error) if remote.local == Local::Kept && fell_back.is_none() => {
-                    tracing::debug!(object = %remote.object, %error, "read from local disk instead");
+                    if !matches!(error, StoreError::ObjectsBusy) {
+                        tracing::warn!(object = %remote.object, %error, "local disk is read first for a while");
+                        self.tiers.object_failed(topic);
+                    }
                     fell_back = Some(ReadFirst::Disk);
                 }
                 // Deleted meanwhile, or offloaded once more: looked at again.
