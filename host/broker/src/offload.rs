@@ -5,7 +5,7 @@
 
 pub(crate) mod policy;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use weir_store::{Offload, Position, Records, TopicId};
 use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::policies::PolicyOf;
-use crate::topic::{Engine, OffloadStatus, Topic};
+use crate::topic::{Engine, OffloadStatus, Offloading, Topic};
 
 use policy::{OffloadPolicy, OffloadRule, Policies};
 
@@ -52,7 +52,12 @@ pub(crate) struct Tally {
 pub(crate) struct Offloads {
     pub(crate) store: Offload,
     pub(crate) policies: Policies,
+    /// One for each ledger that may be written or read back at a time …
     pub(crate) turns: Semaphore,
+    /// … and for each topic that may look whether it has one: that waits for no object store.
+    pub(crate) looks: Semaphore,
+    /// Of topics that were unloaded, as long as something of them goes on. Held for moments.
+    left: Mutex<HashMap<TopicId, Weak<Offloading>>>,
     pub(crate) tally: Tally,
     /// Ledgers whose object was not there when the store was searched last: they are offloaded again. Held for moments.
     pub(crate) missing: Mutex<HashSet<(TopicId, u64)>>,
@@ -70,11 +75,21 @@ impl Offloads {
     ) -> Result<(Self, mpsc::UnboundedReceiver<TopicName>), BrokerError> {
         let (closed, told) = mpsc::unbounded_channel();
         let policies = Policies::open(records.clone(), options.rule, exists)?;
-        let turns = Semaphore::new(options.at_once);
-        Ok((
-            Self { store, policies, turns, tally: Tally::default(), missing: Mutex::default(), closed },
-            told,
-        ))
+        let [turns, looks] = [options.at_once; 2].map(Semaphore::new);
+        let (left, tally, missing) = Default::default();
+        Ok((Self { store, policies, turns, looks, left, tally, missing, closed }, told))
+    }
+
+    /// A topic is unloaded, and its offload may go on.
+    pub(crate) fn leave(&self, topic: TopicId, offloading: &Arc<Offloading>) {
+        let mut left = self.left.lock();
+        left.retain(|_, other| other.strong_count() > 0);
+        left.insert(topic, Arc::downgrade(offloading));
+    }
+
+    /// For a topic that is loaded: what was left of it, if anything.
+    pub(crate) fn take_over(&self, topic: TopicId) -> Arc<Offloading> {
+        self.left.lock().remove(&topic).and_then(|left| left.upgrade()).unwrap_or_default()
     }
 
     /// A ledger of this topic was closed. Does not wait.

@@ -30,7 +30,7 @@ use crate::viewing::{Replay, Whose};
 
 use deduplication::Sequences;
 pub use offload::OffloadStatus;
-use offload::Offloading;
+pub(crate) use offload::Offloading;
 use producers::Producers;
 pub(crate) use producers::forget as forget_producers;
 pub use producers::{AccessMode, Admitted, ProducerOptions, Queued};
@@ -53,7 +53,7 @@ pub struct Topic {
     changing: Mutex<()>,
     /// Held for moments.
     state: Mutex<State>,
-    offloading: Offloading,
+    offloading: Arc<Offloading>,
     /// Whether anybody has asked for it since it was loaded.
     is_wanted: AtomicBool,
 }
@@ -118,7 +118,7 @@ impl Topic {
         }
         let offloads = &engine.offloads;
         offloads.store.read_first(id, offloads.policies.rule(&core.name).read_first);
-        let (changing, offloading) = (Mutex::default(), Offloading::default());
+        let (changing, offloading) = (Mutex::default(), core.engine.offloads.take_over(core.id));
         let (state, is_wanted) = (Mutex::new(state), AtomicBool::new(false));
         Ok(Arc::new(Self { core, changing, state, offloading, is_wanted }))
     }

@@ -126,24 +126,18 @@ impl Automatic {
 }
 
 /// The ledgers, oldest first, that are to be offloaded by themselves. `ledgers` are the topic's, oldest
-/// first; `now` is in milliseconds since 1970. The sum counts offloaded ledgers too, and not the open one.
+/// first; `now` is in milliseconds since 1970. By size it is what lies [`before`], with offloaded ledgers counted
+/// and the open one taken for empty.
 ///
 /// Source: Pulsar `ManagedLedgerImpl.maybeOffload`.
 pub fn due(ledgers: &[Closed], policy: Automatic, now: u64) -> Vec<u64> {
-    let mut sum = 0_u64;
-    let mut due = Vec::new();
-    for one in ledgers.iter().rev() {
-        let Some(closed_at) = one.closed_at else { continue };
-        sum = sum.saturating_add(one.bytes);
-        let too_much = policy.bytes.is_some_and(|most| sum > most);
-        let too_old =
-            policy.seconds.is_some_and(|most| now.saturating_sub(closed_at) >= most.saturating_mul(1000));
-        if (too_much || too_old) && one.bytes > 0 && !one.offloaded {
-            due.push(one.ledger);
-        }
-    }
-    due.reverse();
-    due
+    let closed = || ledgers.iter().filter_map(|one| Some((one, one.closed_at?)));
+    let sizes = closed().map(|(one, _)| LedgerSize { ledger: one.ledger, bytes: one.bytes });
+    let sizes: Vec<LedgerSize> = sizes.chain([LedgerSize { ledger: u64::MAX, bytes: 0 }]).collect();
+    let first_kept = policy.bytes.and_then(|most| before(&sizes, most)).map_or(0, |kept| kept.ledger);
+    let is_old = |at| policy.seconds.is_some_and(|most| now.saturating_sub(at) >= most.saturating_mul(1000));
+    let due = closed().filter(|(one, at)| one.ledger < first_kept || is_old(*at));
+    due.filter(|(one, _)| one.bytes > 0 && !one.offloaded).map(|(one, _)| one.ledger).collect()
 }
 
 #[cfg(test)]

@@ -47,6 +47,7 @@ impl Inner {
     /// To be called while nothing else changes: who asks for it from here on loads it anew, once what it knows is written.
     pub(super) fn unload(&self, name: &TopicName) -> Result<(), BrokerError> {
         let Some(topic) = self.loaded.write().remove(name) else { return Ok(()) };
+        topic.leave_offloading();
         topic.unload().iter().for_each(|subscription| subscription.wait_until_written());
         if topic.is_persistent() {
             // It stands in line behind what its producers still had under way, of which the next one has to know.

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use weir_store::{LedgerInfo, Local, Position, StoreError};
 use weir_threshold::{Closed, Status, candidates, due};
 
@@ -23,6 +25,7 @@ pub struct OffloadStatus {
     pub total_bytes: u64,
 }
 
+/// An offload goes on when its topic is unloaded: whoever loads that meanwhile shares this with it.
 #[derive(Default)]
 pub(crate) struct Offloading {
     /// Held for moments.
@@ -52,8 +55,7 @@ impl Topic {
         drop(asked_for);
         let topic = Arc::clone(self);
         self.core.engine.tasks.spawn(async move {
-            let of = Arc::clone(&topic);
-            let ended = topic.in_turn(move |core| of.offload_before(core, before)).await;
+            let ended = topic.offload_before(before).await;
             topic.offloading.asked_for.lock().status = match ended {
                 Ok(first_unoffloaded) => Status::Success { first_unoffloaded },
                 Err(error) => {
@@ -83,130 +85,157 @@ impl Topic {
     }
 
     /// Offloads what is to be offloaded by itself, and drops copies on disk whose time is over.
-    pub(crate) async fn offload_by_itself(self: &Arc<Self>) -> Result<(), BrokerError> {
-        let topic = Arc::clone(self);
-        let work = move |core: &Arc<Core>| {
-            // What is closed from here on needs another look.
-            topic.offloading.waiting.store(false, Ordering::Release);
-            core.offload_by_itself()
-        };
-        self.in_turn(work).await
-    }
-
-    /// Works on this topic's ledgers alone, once few enough others do on theirs.
-    async fn in_turn<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Arc<Core>) -> Result<T, BrokerError> + Send + 'static,
-    ) -> Result<T, BrokerError> {
+    pub(crate) async fn offload_by_itself(&self) -> Result<(), BrokerError> {
         let _turn = self.offloading.turn.lock().await;
-        let turns = &self.core.engine.offloads.turns;
-        let _one_of_few = turns.acquire().await.map_err(|_closed| BrokerError::lost("offloading"))?;
-        self.core.blocking("offloading", work).await
+        // What is closed from here on needs another look.
+        self.offloading.waiting.store(false, Ordering::Release);
+        let (core, offloads) = (&self.core, &self.core.engine.offloads);
+        let rule = offloads.policies.rule(&core.name);
+        offloads.store.read_first(core.id, rule.read_first);
+        let ledgers = core.look_at_ledgers().await?;
+        let wanted = of_numbers(&ledgers, &due(&as_closed(&ledgers), rule.automatic, now()));
+        let offloaded = core.offload(wanted, |_| ()).await;
+        // Also after a failure: what was offloaded before has nothing to do with it.
+        offloaded.and(core.drop_copies().await)
     }
 
     /// Gives back the first ledger that stays.
-    fn offload_before(&self, core: &Core, before: Position) -> Result<u64, BrokerError> {
-        let ledgers = core.log.ledgers(core.id)?;
+    async fn offload_before(&self, before: Position) -> Result<u64, BrokerError> {
+        let _turn = self.offloading.turn.lock().await;
+        let ledgers = self.core.look_at_ledgers().await?;
         if !is_a_position(&ledgers, before) {
             let at = spell(Some(before).filter(|before| before.ledger <= i64::MAX as u64));
             return Err(BrokerError::Invalid(format!("Invalid position for offload: {at}")));
         }
         // Whoever asks is to know, though there may be nothing to move yet.
-        if core.engine.offloads.store.address().is_none() {
+        if self.core.engine.offloads.store.address().is_none() {
             return Err(StoreError::NoObjectStore.into());
         }
         let wanted = of_numbers(&ledgers, &candidates(&as_closed(&ledgers), before.ledger));
-        let total_bytes = wanted.iter().map(|one| one.holds.bytes).sum();
-        self.offloading.asked_for.lock().total_bytes = total_bytes;
-        core.offload(&wanted, &|done_bytes| self.offloading.asked_for.lock().done_bytes = done_bytes)?;
+        let offloading = Arc::clone(&self.offloading);
+        offloading.asked_for.lock().total_bytes = wanted.iter().map(|one| one.holds.bytes).sum();
+        self.core.offload(wanted, move |done| offloading.asked_for.lock().done_bytes = done).await?;
         let first_kept = ledgers.iter().find(|one| one.ledger >= before.ledger).or(ledgers.last());
         Ok(first_kept.map_or(0, |one| one.ledger))
+    }
+
+    /// It is unloaded.
+    pub(crate) fn leave_offloading(&self) {
+        self.core.engine.offloads.leave(self.core.id, &self.offloading);
     }
 }
 
 impl Core {
-    fn offload_by_itself(&self) -> Result<(), BrokerError> {
+    /// Does something that blocks, once few enough other topics do.
+    async fn one_of_few<T: Send + 'static>(
+        self: &Arc<Self>,
+        few: &Semaphore,
+        work: impl FnOnce(&Arc<Self>) -> Result<T, BrokerError> + Send + 'static,
+    ) -> Result<T, BrokerError> {
+        let _one = few.acquire().await.map_err(|_closed| BrokerError::lost("offloading"))?;
+        self.blocking("offloading", work).await
+    }
+
+    async fn look_at_ledgers(self: &Arc<Self>) -> Result<Vec<LedgerInfo>, BrokerError> {
+        self.one_of_few(&self.engine.offloads.looks, |core| Ok(core.log.ledgers(core.id)?)).await
+    }
+
+    /// Offloads ledgers, each in its turn with those of other topics; `told` hears how many bytes are done. A ledger that
+    /// cannot be read does not keep the others from it; a store that fails does.
+    async fn offload(
+        self: &Arc<Self>,
+        wanted: Vec<LedgerInfo>,
+        told: impl Fn(u64) + Clone + Send + Sync + 'static,
+    ) -> Result<(), BrokerError> {
+        let (mut before, mut failed, mut dropped_at) = (0, None, Instant::now());
+        for one in wanted {
+            if dropped_at.elapsed() >= self.engine.options.retention.check {
+                // A backlog may take hours, and the disk is to be spared meanwhile.
+                let _told_in_the_log = self.drop_copies().await;
+                dropped_at = Instant::now();
+            }
+            let hear = told.clone();
+            let work = move |core: &Arc<Self>| Ok(core.offload_one(&one, &|done| hear(before + done)));
+            match self.one_of_few(&self.engine.offloads.turns, work).await? {
+                Ok(()) => {}
+                Err(error @ StoreError::Damaged(_)) => failed = failed.or(Some(error)),
+                Err(error) => return Err(failed.unwrap_or(error).into()),
+            }
+            before += one.holds.bytes;
+            told(before);
+        }
+        failed.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Offloads a ledger; again, if it is offloaded already.
+    fn offload_one(&self, one: &LedgerInfo, told: &(dyn Fn(u64) + Sync)) -> Result<(), StoreError> {
         let offloads = &self.engine.offloads;
-        let rule = offloads.policies.rule(&self.name);
-        offloads.store.read_first(self.id, rule.read_first);
-        let ledgers = self.log.ledgers(self.id)?;
-        let wanted = of_numbers(&ledgers, &due(&as_closed(&ledgers), rule.automatic, now()));
-        let mut failed = self.offload(&wanted, &|_| ()).err();
-        // Also after a failure: what was offloaded before has nothing to do with it.
-        let go_on = || !self.engine.stop.is_cancelled();
-        for one in self.log.ledgers(self.id)? {
+        let hear = |done| {
+            told(done);
+            !self.engine.stop.is_cancelled()
+        };
+        let offloaded = match one.offloaded {
+            None => offloads.store.offload(self.id, one.ledger, self.name.as_str(), &hear),
+            Some(_) => offloads.store.offload_again(self.id, one.ledger, self.name.as_str(), &hear),
+        };
+        match offloaded {
+            Ok(offloaded) => {
+                offloads.tally.ledgers.fetch_add(1, Ordering::Relaxed);
+                tracing::info!(
+                    topic = %self.name, ledger = one.ledger, bytes = one.holds.bytes,
+                    object_bytes = offloaded.object_bytes, "ledger offloaded"
+                );
+                Ok(())
+            }
+            // Deleted meanwhile.
+            Err(StoreError::CannotOffload { .. }) => Ok(()),
+            Err(error) => {
+                offloads.tally.failures.fetch_add(1, Ordering::Relaxed);
+                self.offload_failed_at.store(now(), Ordering::Relaxed);
+                Err(error)
+            }
+        }
+    }
+
+    /// Drops the copies on disk whose time is over, and offloads again what has lost its object.
+    async fn drop_copies(self: &Arc<Self>) -> Result<(), BrokerError> {
+        let offloads = &self.engine.offloads;
+        let (lag, mut failed) = (offloads.policies.rule(&self.name).deletion_lag, None);
+        for one in self.look_at_ledgers().await? {
             let Some(offloaded) = one.offloaded else { continue };
             let age = u128::from(now().saturating_sub(offloaded.at));
-            let is_over = rule.deletion_lag.is_some_and(|lag| age >= lag.as_millis());
             let is_missing = offloads.missing.lock().remove(&(self.id, one.ledger));
-            let dropped = match offloaded.local {
-                Local::Kept if is_missing => self.offload(&[&one], &|_| ()).map(|()| false),
-                Local::Kept if !is_over => continue,
+            let work: fn(&Self, &LedgerInfo) -> Result<(), StoreError> = match offloaded.local {
+                Local::Kept if is_missing => |core, one| core.offload_one(one, &|_| ()),
+                Local::Kept if lag.is_none_or(|lag| age < lag.as_millis()) => continue,
                 Local::Gone => continue,
-                Local::Kept | Local::Going => match offloads.store.drop_local(self.id, one.ledger, &go_on) {
-                    Err(error @ StoreError::NotKept { .. }) => {
-                        tracing::warn!(topic = %self.name, ledger = one.ledger, %error, "offloading the ledger again");
-                        self.offload(&[&one], &|_| ()).map(|()| false)
-                    }
-                    dropped => dropped.map_err(BrokerError::from),
-                },
+                Local::Kept | Local::Going => Self::drop_copy,
             };
-            match dropped {
-                Ok(true) => {
-                    tracing::info!(topic = %self.name, ledger = one.ledger, "only the object of a ledger is left");
-                }
-                Ok(false) => {}
-                // One whose object is not good keeps its copy on disk, and none of the others.
-                Err(error) => {
-                    tracing::warn!(topic = %self.name, ledger = one.ledger, %error, "the copy on disk stays");
-                    failed.get_or_insert(error);
-                    if !offloads.store.answers() {
-                        break;
-                    }
+            // One whose object is not good keeps its copy on disk, and none of the others.
+            if let Err(error) = self.one_of_few(&offloads.turns, move |core| Ok(work(core, &one)?)).await {
+                tracing::warn!(topic = %self.name, ledger = one.ledger, %error, "the copy on disk stays");
+                failed.get_or_insert(error);
+                if !self.one_of_few(&offloads.turns, |core| Ok(core.engine.offloads.store.answers())).await? {
+                    break;
                 }
             }
         }
         failed.map_or(Ok(()), Err)
     }
 
-    /// Offloads ledgers, one after the other, those again that are offloaded already; `told` hears how many bytes are done. A ledger that cannot be read does
-    /// not keep the others from it; a store that fails does.
-    fn offload(&self, wanted: &[&LedgerInfo], told: &(dyn Fn(u64) + Sync)) -> Result<(), BrokerError> {
-        let offloads = &self.engine.offloads;
-        let (mut before, mut failed) = (0, None);
-        for one in wanted {
-            let hear = |done| {
-                told(before + done);
-                !self.engine.stop.is_cancelled()
-            };
-            let offloaded = match one.offloaded {
-                None => offloads.store.offload(self.id, one.ledger, self.name.as_str(), &hear),
-                Some(_) => offloads.store.offload_again(self.id, one.ledger, self.name.as_str(), &hear),
-            };
-            match offloaded {
-                Ok(offloaded) => {
-                    offloads.tally.ledgers.fetch_add(1, Ordering::Relaxed);
-                    tracing::info!(
-                        topic = %self.name, ledger = one.ledger, bytes = one.holds.bytes,
-                        object_bytes = offloaded.object_bytes, "ledger offloaded"
-                    );
-                }
-                // Deleted meanwhile.
-                Err(StoreError::CannotOffload { .. }) => {}
-                Err(error) => {
-                    offloads.tally.failures.fetch_add(1, Ordering::Relaxed);
-                    self.offload_failed_at.store(now(), Ordering::Relaxed);
-                    let goes_on = matches!(error, StoreError::Damaged(_));
-                    failed.get_or_insert(error);
-                    if !goes_on {
-                        break;
-                    }
-                }
+    fn drop_copy(&self, one: &LedgerInfo) -> Result<(), StoreError> {
+        let (topic, ledger) = (&self.name, one.ledger);
+        match self.engine.offloads.store.drop_local(self.id, ledger, &|| !self.engine.stop.is_cancelled()) {
+            Ok(true) => tracing::info!(%topic, ledger, "only the object of a ledger is left"),
+            // Given up, or deleted meanwhile.
+            Ok(false) | Err(StoreError::CannotOffload { .. }) => {}
+            Err(error @ StoreError::NotKept { .. }) => {
+                tracing::warn!(%topic, ledger, %error, "offloading the ledger again");
+                return self.offload_one(one, &|_| ());
             }
-            before += one.holds.bytes;
-            told(before);
+            Err(error) => return Err(error),
         }
-        failed.map_or(Ok(()), |error| Err(error.into()))
+        Ok(())
     }
 }
 
@@ -231,6 +260,6 @@ fn as_closed(ledgers: &[LedgerInfo]) -> Vec<Closed> {
     ledgers.iter().map(of).collect()
 }
 
-fn of_numbers<'a>(ledgers: &'a [LedgerInfo], numbers: &[u64]) -> Vec<&'a LedgerInfo> {
-    ledgers.iter().filter(|one| numbers.contains(&one.ledger)).collect()
+fn of_numbers(ledgers: &[LedgerInfo], numbers: &[u64]) -> Vec<LedgerInfo> {
+    ledgers.iter().filter(|one| numbers.contains(&one.ledger)).copied().collect()
 }

@@ -19,6 +19,7 @@ fn one_offload_at_a_time_and_another_after_a_failure() {
         let refused = trigger(&weir, TOPIC, last);
         assert_eq!((refused.status, refused.reason()), (409, "Offload already in progress".to_owned()));
         assert_eq!(status(&weir, TOPIC)["status"], "RUNNING");
+        assert_eq!(weir.call("PUT", &path(TOPIC, "unload"), b"").status, 204, "which changes nothing");
     }
     assert_eq!(read(&weir, TOPIC, 45), (0..45).collect::<Vec<_>>(), "nobody waits for it");
     // Half way.
