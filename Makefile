@@ -12,6 +12,8 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 WITHOUT_GUESTS = $(addprefix --exclude ,$(guest_samples) $(addprefix guest-,$(guest_tests) $(guest_benches)))
 TOOLS := $(TARGET)/tools
 DENY_VERSION := 0.20.2
+# Only a weir for tests can be told to stop at a step of an offload.
+FOR_TESTS := --features weir/fault-points
 WEIR := $(TARGET)/debug/weir
 
 .DEFAULT_GOAL := help
@@ -26,6 +28,10 @@ include plugins/guests.mk
 build: ## the host
 	cargo build --locked -p weir
 
+.PHONY: build-for-tests
+build-for-tests:
+	cargo build --locked -p weir $(FOR_TESTS)
+
 .PHONY: run
 run: build samples ## build weir and the samples, start it on its embedded store (ARGS="--set …")
 	$(WEIR) serve --data data --plugins plugins $(ARGS)
@@ -33,8 +39,8 @@ run: build samples ## build weir and the samples, start it on its embedded store
 # --- checks, the quick ones first -------------------------------------------------------------------
 
 .PHONY: test
-test: fmt deny clippy doc guests python java rocketmq go s3 azure pulsar-clients pulsar-broker build ## install what the tests need, run every check and every test
-	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS)
+test: fmt deny clippy doc guests python java rocketmq go s3 azure pulsar-clients pulsar-broker build-for-tests ## install what the tests need, run every check and every test
+	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: fmt
 fmt:
@@ -43,7 +49,7 @@ fmt:
 
 .PHONY: clippy
 clippy:
-	cargo clippy --locked --workspace --all-targets -- -D warnings
+	cargo clippy --locked --workspace --all-targets $(FOR_TESTS) -- -D warnings
 
 .PHONY: doc
 doc:
@@ -65,7 +71,7 @@ $(TOOLS)/bin/cargo-deny-$(DENY_VERSION):
 
 .PHONY: fuzz
 fuzz: guests ## decoders of foreign bytes, each for FUZZ_SECONDS=60
-	WEIR_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked --workspace $(WITHOUT_GUESTS) --lib -- fuzz
+	WEIR_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- fuzz
 
 # --- real clients and real data ---------------------------------------------------------------------
 
@@ -161,14 +167,14 @@ $(TARGET)/pulsar/broker/classpath: tests/pulsar/broker/pom.xml
 
 # --- what tests write -------------------------------------------------------------------------------
 
-WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) --test it --
+WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it --
 
 .PHONY: compatibility
-compatibility: guests pulsar-clients build ## docs/clients.md: what stock clients can do, as they try it now
+compatibility: guests pulsar-clients build-for-tests ## docs/clients.md: what stock clients can do, as they try it now
 	$(WRITE) compatibility::
 
 .PHONY: reference
-reference: build ## what weir answers where a real Pulsar answers something else (tests/pulsar/broker/answers.txt)
+reference: build-for-tests ## what weir answers where a real Pulsar answers something else (tests/pulsar/broker/answers.txt)
 	$(WRITE) reference::
 
 .PHONY: record-pulsar

@@ -182,7 +182,7 @@ pub(crate) enum Point {
 }
 
 /// The variable that names a step of an offload at which a build for tests waits for its end.
-#[cfg(debug_assertions)]
+#[cfg(feature = "fault-points")]
 const STOP_AT: &str = "OFFLOAD_STOPS_AT";
 
 /// What fails, for tests: in use nothing does.
@@ -193,10 +193,10 @@ impl Faults {
         Self(None)
     }
 
-    /// None; in a build with debug assertions, whoever comes to the step of an offload that the environment names
+    /// None; with the feature `fault-points`, whoever comes to the step of an offload that the environment names
     /// stays there, so that a test can kill the process at it.
     pub(crate) fn in_use() -> Self {
-        #[cfg(debug_assertions)]
+        #[cfg(feature = "fault-points")]
         if let Ok(name) = std::env::var(STOP_AT) {
             return Self(Some(Box::new(move |point| {
                 if let Point::Offload(step) = point

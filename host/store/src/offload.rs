@@ -143,7 +143,7 @@ pub(crate) enum Step {
     Deleted,
 }
 
-#[cfg(debug_assertions)]
+#[cfg(feature = "fault-points")]
 impl Step {
     pub(crate) fn name(self) -> &'static str {
         match self {

@@ -48,10 +48,16 @@ fn path(topic: &str, under: &str) -> String {
 
 /// Publishes the numbers of a range, one an entry.
 fn publish(weir: &Weir, topic: &str, numbers: std::ops::Range<u64>) {
+    publish_padded(weir, topic, numbers, 0);
+}
+
+/// The same, with so many bytes in front of every other one.
+fn publish_padded(weir: &Weir, topic: &str, numbers: std::ops::Range<u64>, bytes: usize) {
     let mut client = Connection::open(weir.pulsar);
     assert_eq!(client.producer(topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
     for n in numbers {
-        let receipt = client.publish(1, n, &entry("p", n, &[], format!("#{n}").as_bytes()));
+        let padding = " ".repeat(if n % 2 == 0 { bytes } else { 0 });
+        let receipt = client.publish(1, n, &entry("p", n, &[], format!("{padding}#{n}").as_bytes()));
         assert_eq!(receipt.kind, kind::SEND_RECEIPT, "{receipt:?}");
     }
 }

@@ -2,6 +2,7 @@
 //! restarts.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -25,8 +26,8 @@ enum Step {
     Pass(u64),
     /// Offload one of the ledgers, to a store of which this is wrong meanwhile.
     Offload(usize, Trouble),
-    /// Drop what disk has of one of them, or begin to.
-    DropLocal(usize, bool),
+    /// Drop what disk has of one of them, giving it up when that is asked for the so manieth time.
+    DropLocal(usize, usize),
     ReadFirst(ReadFirst),
     /// Delete objects that nothing needs.
     Clean,
@@ -46,7 +47,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         4 => (0_usize..6).prop_map(|ledger| Step::Offload(ledger, Trouble::Nothing)),
         1 => ((0_usize..6), proptest::sample::select(Trouble::ALL.to_vec()))
             .prop_map(|(ledger, trouble)| Step::Offload(ledger, trouble)),
-        3 => (0_usize..6, proptest::bool::weighted(0.8)).prop_map(|(ledger, ends)| Step::DropLocal(ledger, ends)),
+        3 => (0_usize..6, prop_oneof![2 => Just(usize::MAX), 1 => 0_usize..10]).prop_map(|(ledger, until)| Step::DropLocal(ledger, until)),
         1 => Just(Step::ReadFirst(ReadFirst::Disk)),
         1 => Just(Step::ReadFirst(ReadFirst::Objects)),
         1 => Just(Step::Clean),
@@ -139,8 +140,9 @@ proptest! {
                             let can = one.closed_at.is_some() && one.offloaded.is_none();
                             prop_assert_eq!(done.is_ok(), can && trouble == Trouble::Nothing);
                         }
-                        Step::DropLocal(_, ends) => {
-                            let done = offload.drop_local(A, one.ledger, &|| ends);
+                        Step::DropLocal(_, until) => {
+                            let asked = AtomicUsize::new(0);
+                            let done = offload.drop_local(A, one.ledger, &|| asked.fetch_add(1, Ordering::Relaxed) < until);
                             prop_assert_eq!(done.is_ok(), one.offloaded.is_some());
                         }
                         _ => unreachable!(),
@@ -159,7 +161,7 @@ proptest! {
                 }
                 Step::Restart => rig.reopen(),
                 Step::Pass(millis) => {
-                    rig.now.fetch_add(millis, std::sync::atomic::Ordering::SeqCst);
+                    rig.now.fetch_add(millis, Ordering::SeqCst);
                 }
             }
             compare(&rig, &model);

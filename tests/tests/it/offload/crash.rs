@@ -3,9 +3,13 @@
 
 use super::*;
 
-/// Up to where a weir comes that was told to stop at a step; the names are those of `store/offload`.
+/// Up to where a weir comes that was told to stop at a step; the names are those of `store/offload`. Those of an upload
+/// in parts are in `s3`. It stops only if it was built by `make build-for-tests`.
 const STEPS: [&str; 8] =
     ["begun", "written", "checked", "recorded", "hidden", "dropped", "disowned", "deleted"];
+
+/// An entry of so many bytes goes to its ledger's own file.
+const BULK_BYTES: usize = 20 << 10;
 
 #[test]
 fn killed_at_any_step_it_loses_nothing_and_leaves_nothing() {
@@ -16,18 +20,14 @@ fn killed_at_any_step_it_loses_nothing_and_leaves_nothing() {
         let weir = home.env("OFFLOAD_STOPS_AT", step).start();
         let doomed = "persistent://public/default/doomed";
         // Two more ledgers are closed; they are offloaded by themselves, and what disk has of them goes at once.
-        publish(&weir, TOPIC, published..published + 20);
+        publish_padded(&weir, TOPIC, published..published + 20, BULK_BYTES);
         published += 20;
         if matches!(step, "disowned" | "deleted") {
             publish(&weir, doomed, 0..15);
             until_offloaded(&weir, doomed, &[true, false]);
             assert_eq!(weir.call("DELETE", &address(doomed), b"").status, 204);
         }
-        wait::until(&format!("weir to come to {step}"), || {
-            let log = weir.log();
-            let stays = log.iter().any(|line| line.contains("stays at this step of an offload"));
-            if stays { Ok(()) } else { Err(log.join("\n")) }
-        });
+        until_logged(&weir, "stays at this step of an offload");
         let count = usize::try_from(published).unwrap();
         assert_eq!(read(&weir, TOPIC, count), (0..published).collect::<Vec<_>>(), "while it stays at {step}");
 
@@ -43,6 +43,10 @@ fn killed_at_any_step_it_loses_nothing_and_leaves_nothing() {
                 objects if objects.len() == closed => Ok(()),
                 objects => Err(format!("{closed} ledgers, {objects:?}")),
             }
+        });
+        wait::until(&format!("the files of ledgers to go after {step}"), || {
+            let left = files(&weir.home().data().join("ledgers"));
+            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         });
         home = weir.kill();
     }

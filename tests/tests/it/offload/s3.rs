@@ -106,11 +106,20 @@ fn noise(bytes: usize) -> Vec<u8> {
 
 #[test]
 fn a_large_ledger_goes_in_parts_of_which_a_crash_leaves_none() {
+    check_crash_in_parts("noted", "objects that no ledger needs any more were deleted");
+}
+
+#[test]
+fn an_upload_whose_name_was_not_written_down_is_found_by_the_sweep() {
+    check_crash_in_parts("opened", "objects that nothing knew of were deleted");
+}
+
+fn check_crash_in_parts(step: &str, told: &str) {
     let folder = tempfile::tempdir().unwrap();
     let Some(s3) = S3::start(folder.path()) else { return };
     let home =
         keeps_everything(Home::new()).set("storage.max-ledger-size=10MiB").set("offload.deletion-lag=0s");
-    let home = offload_to(home, s3.address).set("offload.threshold-size=0B").env("OFFLOAD_STOPS_AT", "noted");
+    let home = offload_to(home, s3.address).set("offload.threshold-size=0B").env("OFFLOAD_STOPS_AT", step);
     let weir = home.start();
     let mut client = Connection::open(weir.pulsar);
     assert_eq!(client.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -119,15 +128,13 @@ fn a_large_ledger_goes_in_parts_of_which_a_crash_leaves_none() {
         let payload = [&large[..], format!("#{n}").as_bytes()].concat();
         assert_eq!(client.publish(1, n, &entry("p", n, &[], &payload)).kind, kind::SEND_RECEIPT);
     }
-    wait::until("the first part to be about to go", || {
-        let log = weir.log().join("\n");
-        if log.contains("stays at this step") { Ok(()) } else { Err(log) }
-    });
+    until_logged(&weir, "stays at this step");
     let weir = weir.kill().env("OFFLOAD_STOPS_AT", "").start();
     publish(&weir, TOPIC, 4..5);
     until_offloaded(&weir, TOPIC, &[true, true, false]);
     until_only_objects_are_left(&weir, 2);
     assert_eq!(read(&weir, TOPIC, 5), [0, 1, 2, 3, 4]);
+    until_logged(&weir, told);
     wait::until("what the crash left to go", || match s3.objects() {
         objects if objects.len() == 2 => Ok(()),
         objects => Err(format!("{objects:?}")),
