@@ -444,8 +444,10 @@ async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Liste
     let filter_server = &config.listen.rocketmq_filter_server;
     rocketmq::Listeners::bind(name_server, broker, filter_server).await.map(Some).map_err(
         |(key, address, error)| {
+            let second =
+                if key == "listen.rocketmq-broker" { " (it takes its port less two as well)" } else { "" };
             anyhow::Error::from(error).context(format!(
-                "{key}: {address} cannot be listened on; is another weir, or RocketMQ, running? \
+                "{key}: {address} cannot be listened on{second}; is another weir, or RocketMQ, running? \
              (--set {key}=HOST:PORT chooses another, and nothing at both listen.rocketmq-name-server and \
              listen.rocketmq-broker turns RocketMQ off)"
             ))

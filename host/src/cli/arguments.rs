@@ -40,6 +40,8 @@ pub(super) fn number(text: &str) -> Result<u64, String> {
 /// # Errors
 /// When it is none.
 pub(super) fn message(text: &str) -> Result<String, String> {
+    // Of a message in chunks, clients print the first and the last: what is said of the first is said of all.
+    let text = text.split_once(';').map_or(text, |(first, _)| first);
     let printed = text.strip_prefix('(').and_then(|text| text.strip_suffix(')'));
     let text = printed.map_or_else(|| text.to_owned(), |text| text.replace(", ", ",").replace(',', ":"));
     let parts: Vec<&str> = text.split(':').collect();
@@ -70,6 +72,7 @@ mod tests {
         for id in ["5:3", "5:3:-1", "5:3:2:0"] {
             assert_eq!(message(id), Ok(id.to_owned()));
         }
+        assert_eq!(message("(5,3,-1,-1);(5,4,-1,-1)"), Ok("5:3:-1:-1".to_owned()));
         assert_eq!(message("(5,3,-1,0)"), Ok("5:3:-1:0".to_owned()));
         assert_eq!(namespace("public/default"), Ok("public/default".to_owned()));
         assert_eq!((class("demo.A"), number("0"), partitions("3")), (Ok("demo.A".to_owned()), Ok(0), Ok(3)));

@@ -47,6 +47,11 @@ impl Message {
 fn print(why: &WhyMessage) {
     let WhyMessage { topic, subscription, id, reason, stored, decisions, again, .. } = why;
     output::line(&printable(&format!("message {id} of {topic} {reason} (subscription {subscription})")));
+    if id.split(':').count() == 4 && !why.filters.is_empty() {
+        output::line(
+            "its last number counts in the batch as it was published; a consumer counts in what it got",
+        );
+    }
     if !stored {
         output::line("it is not stored any more: all subscriptions were through with it");
     }
@@ -72,7 +77,7 @@ fn unknown(why: &WhyMessage) -> String {
         Some(since) => {
             format!("decisions about this subscription are remembered since {}", output::moment(since))
         }
-        None => "no decision about this subscription is remembered".to_owned(),
+        None => "nor of any other one of this subscription".to_owned(),
     };
     let again = if why.again.is_none() { "; --again has the filters judge it now" } else { "" };
     format!("nothing is remembered of a decision about it: {since}{again}")

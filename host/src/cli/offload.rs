@@ -57,7 +57,7 @@ pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::
                 let partition = if all.len() > 1 { format!("{}: ", one.topic) } else { String::new() };
                 output::line(&format!("{partition}{}", one.status.tell(&one.topic)));
                 if matches!(one.status, OffloadStatus::Success { .. }) && one.total_bytes == 0 {
-                    output::line("No ledger was moved: the one that is written to stays until it is closed");
+                    output::line("No ledger was moved: they are offloaded already, or still written to");
                 }
             }
         }

@@ -158,7 +158,7 @@ fn nothing_to_offload_is_no_failure_and_no_offload() {
     let open = last_ledger(&weir, TOPIC);
     let expected = format!(
         "Offload triggered for {TOPIC} for messages before {open}:0:-1\nOffload was a success\n\
-         No ledger was moved: the one that is written to stays until it is closed\n"
+         No ledger was moved: they are offloaded already, or still written to\n"
     );
     assert_eq!(said(&weir, &["topic", "offload", "old", "-s", "0", "-w"]), (true, expected));
     let first = json!({ "ledgerId": open, "entryId": 0, "partitionIndex": -1 });

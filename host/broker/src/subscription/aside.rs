@@ -97,7 +97,7 @@ impl Cause {
                     row.version.clone_from(&identity.version);
                     row.sha256.clone_from(&identity.sha256);
                 }
-                row.reason = "it has put the message off each time".to_owned();
+                row.reason = "it has put the message off once more".to_owned();
             }
             Self::NotTried => {}
         }

@@ -70,6 +70,8 @@ pub enum State {
         /// Consumers that are connected.
         consumers: usize,
     },
+    /// This message of its key comes first, and a filter has put it off or broken on it.
+    InLine(MessagePlace),
     /// It is being read or judged.
     Judging,
     /// Its producer does not want it delivered before this time.
@@ -121,6 +123,7 @@ impl State {
             Self::Quarantined(_) => "quarantined",
             Self::Out { .. } => "out",
             Self::Waits { .. } => "waits",
+            Self::InLine(_) => "in-line",
             Self::Judging => "judging",
             Self::Delayed { .. } => "delayed",
             Self::Rescheduled { .. } => "rescheduled",
@@ -171,6 +174,10 @@ impl fmt::Display for State {
             Self::Waits { consumers: 0 } => write!(f, "can be delivered, but {nobody}"),
             Self::Waits { .. } => f.write_str(
                 "can be delivered, but its consumer takes no more: it has asked for none, or has too many to acknowledge",
+            ),
+            Self::InLine(MessagePlace { position: Position { ledger, entry }, index }) => write!(
+                f,
+                "waits behind number {index} of {ledger}:{entry}, which has the same key and is to be judged again"
             ),
             Self::Judging => f.write_str("is being judged"),
             Self::Delayed { until, consumers } => {
@@ -249,6 +256,7 @@ impl Subscription {
                 Some(until) => State::Delayed { until, consumers: around.consumers },
                 None => State::Rescheduled { until, consumers: around.consumers },
             },
+            (_, Whereabouts::InLine(first)) => State::InLine(first),
             (_, Whereabouts::Judging) => State::Judging,
             (_, Whereabouts::Prepared) => State::Waits { consumers: around.consumers },
             (_, Whereabouts::Ready | Whereabouts::Unread) if around.paused.is_some() => {

@@ -101,3 +101,15 @@ async fn a_message_is_judged_again_for_nobody() {
         .unwrap();
     assert_eq!(topic.judge_again("s", sent[0], None).await.unwrap(), Again::Unfiltered);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_names_the_one_of_its_key_that_it_waits_for() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let sent = publish(&topic, [batch(&["0k", "tomorrow1k", "2k"]), single("3k"), single("4x")]).await;
+    let mut client = Client::new(&topic, SubscriptionType::KeyShared, 100).await;
+    assert_eq!(client.read(2).await, ["0k", "4x"]);
+    let in_line = State::InLine(MessagePlace { position: sent[0], index: 1 });
+    assert_eq!(state(&topic, sent[0], Some(1)).await.as_str(), "rescheduled");
+    assert_eq!(state(&topic, sent[0], Some(2)).await, in_line);
+    assert_eq!(state(&topic, sent[1], None).await, in_line);
+}

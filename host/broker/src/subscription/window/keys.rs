@@ -219,6 +219,11 @@ impl Keys {
         self.owners.of(key.unwrap_or_default())
     }
 
+    /// The first entry of the same key that no consumer has, or not all of.
+    pub(super) fn first_in_line(&self, position: Position) -> Option<Position> {
+        self.lines.get(self.known.get(&position)?)?.waiting.first().copied()
+    }
+
     /// What may go to a consumer next.
     pub(super) fn next_for(&self, seat: u64) -> Option<Position> {
         self.fronts.get(&seat)?.first().copied()

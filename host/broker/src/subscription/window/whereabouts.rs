@@ -31,6 +31,8 @@ pub(crate) enum Whereabouts {
     Judging,
     /// It is accepted, and no consumer can take it.
     Prepared,
+    /// This one of its key comes first, and a filter keeps it waiting.
+    InLine(MessagePlace),
     /// It is at a consumer, or on its way there.
     Out { consumer: String, times: u32 },
     /// A filter wants to be asked again then.
@@ -74,7 +76,14 @@ impl Window {
                 || self.is_done_early(position, messages);
             return if is_done { Whereabouts::Done } else { Whereabouts::Unread };
         };
-        if let Some(waiting) = open.waiting.iter().find(|waiting| waiting.index == index) {
+        let waiting = open.waiting.iter().find(|waiting| waiting.index == index);
+        let is_parked = open.left.contains(index) && matches!(open.place, Place::Ready | Place::Prepared);
+        if (is_parked || waiting.is_some_and(|waiting| waiting.since > 0 && waiting.broke == 0))
+            && let Some(first) = self.holds_up(place)
+        {
+            return Whereabouts::InLine(first);
+        }
+        if let Some(waiting) = waiting {
             let left = waiting.until.saturating_duration_since(now);
             let until = millis(SystemTime::now() + left);
             return match (open.place, waiting.broke) {
@@ -95,6 +104,13 @@ impl Window {
                 Whereabouts::Out { consumer, times: open.copies.count() }
             }
         }
+    }
+
+    /// The message of the same key that lies before this one, and waits to be judged again.
+    fn holds_up(&self, place: MessagePlace) -> Option<MessagePlace> {
+        let position = self.keys.as_ref()?.first_in_line(place.position)?;
+        let index = self.open.get(&position)?.waiting.iter().map(|waiting| waiting.index).min()?;
+        Some(MessagePlace { position, index }).filter(|first| *first < place)
     }
 
     pub(crate) fn surroundings(&self) -> Surroundings {

@@ -13,7 +13,7 @@ pub struct WhyMessage {
     /// Where the message lies: `ledger:entry:partition`, and its number in its batch if that holds several.
     pub id: String,
     /// Where it is, in one word: `rejected`, `discarded`, `acknowledged`, `done`, `before-begin`, `behind-seek`,
-    /// `quarantined`, `out`, `waits`, `judging`, `delayed`, `rescheduled`, `withheld`, `paused` or `unread`.
+    /// `quarantined`, `out`, `waits`, `in-line`, `judging`, `delayed`, `rescheduled`, `withheld`, `paused` or `unread`.
     pub state: String,
     /// The same in a sentence.
     pub reason: String,
