@@ -18,7 +18,7 @@ type Ability = fn(&mut Trial) -> Tried;
 
 /// The table's rows, in the order in which each client tries them. What a row opens as `pattern` stays open
 /// for the rows behind it.
-pub(super) const ABILITIES: [(&str, Ability); 39] = [
+pub(super) const ABILITIES: [(&str, Ability); 42] = [
     ("sends and receives messages one by one", |t| in_order(t, "")),
     ("… in batches", |t| in_order(t, "\tbatch=3")),
     ("keys and properties arrive", keys_and_properties),
@@ -43,6 +43,9 @@ pub(super) const ABILITIES: [(&str, Ability); 39] = [
     ("… with zlib", |t| filtered(t, "\tbatch=6\tcompression=zlib")),
     ("… with Zstandard", |t| filtered(t, "\tbatch=6\tcompression=zstd")),
     ("… with Snappy", |t| filtered(t, "\tbatch=6\tcompression=snappy")),
+    ("… and acknowledges one message of such a batch", acknowledges_one_filtered),
+    ("… on a failover subscription", |t| filtered_as(t, "\ttype=failover", "\tbatch=6")),
+    ("… on a key-shared subscription", |t| filtered_as(t, "\ttype=key-shared", "\tbatch=6")),
     ("… and a reader knows the end of that", reads_filtered),
     ("… that asks for the consumer's properties", for_each_its_own),
     ("subscribes by pattern", by_pattern),
@@ -412,6 +415,30 @@ fn key_shared_by_hashes(t: &mut Trial) -> Tried {
 }
 
 fn filtered(t: &mut Trial, how: &str) -> Tried {
+    filtered_as(t, "", how)
+}
+
+fn filtered_as(t: &mut Trial, consumer: &str, producer: &str) -> Tried {
+    send_through_filter(t, consumer, producer)?;
+    t.takes("consumer", &["b", "d", "f"])?;
+    t.finishes()
+}
+
+/// The client counts in the batch as it was delivered, which is not as it is stored.
+fn acknowledges_one_filtered(t: &mut Trial) -> Tried {
+    let by_index = "\ttype=shared\tbatch-index=yes";
+    send_through_filter(t, by_index, "\tbatch=6")?;
+    for expected in ["b", "d", "f"] {
+        same("the next message", &t.receive("consumer")?["payload"].as_str(), &expected)?;
+    }
+    t.ask("acknowledge\tas=consumer\tpayload=d")?;
+    t.comes_back(by_index)?;
+    t.takes("consumer", &["b", "f"])?;
+    t.finishes()
+}
+
+/// Subscribes and sends six messages, each side with its options; a filter lets `b`, `d` and `f` through.
+fn send_through_filter(t: &mut Trial, consumer: &str, producer: &str) -> Tried {
     if reference::broker().is_some() {
         return Err(Unable);
     }
@@ -419,11 +446,9 @@ fn filtered(t: &mut Trial, how: &str) -> Tried {
         "topic": t.topic, "subscription": "s", "filters": [{ "class": LATE, "config": { "minutes": 60 } }],
     });
     let _ = t.call("PUT", "/weir/v1/bindings", &binding).ok();
-    t.subscribe("")?;
+    t.subscribe(consumer)?;
     let delays = ["a\t.delay=0", "b\t.delay=90", "c", "d\t.delay=61", "e\t.delay=60", "f\t.delay=100"];
-    t.send(how, &delays)?;
-    t.takes("consumer", &["b", "d", "f"])?;
-    t.finishes()
+    t.send(producer, &delays)
 }
 
 /// Two consumers of one subscription, and a filter that lets each have the messages of its region.
