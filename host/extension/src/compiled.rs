@@ -9,14 +9,17 @@
 #![expect(unsafe_code, reason = "takes back code that our own compiler child made")]
 
 use std::collections::hash_map::DefaultHasher;
+use std::fs::File;
 use std::hash::{Hash, Hasher};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Resource;
 use tracing::{debug, warn};
 use wasmtime::Engine;
@@ -187,10 +190,7 @@ impl Compiler {
 
     fn kept(&self, engine: &Engine, sha256: &str) -> Option<Component> {
         let file = self.cache.get(Name::new(sha256, &key_of(engine)))?;
-        let component = match Checked::kept(&file) {
-            Some(code) => load(engine, &code).map_err(|error| format!("{error:#}")),
-            None => Err("its digest differs".to_owned()),
-        };
+        let component = load(engine, Checked::Kept(file)).map_err(|error| format!("{error:#}"));
         match component {
             Ok(component) => {
                 self.counters.found.fetch_add(1, Ordering::Relaxed);
@@ -219,40 +219,43 @@ impl Compiler {
         let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.counters.micros.fetch_add(micros, Ordering::Relaxed);
         let ended = ended?;
-        let code = Checked::made(task, &ended).ok_or_else(|| {
+        let code = frame::content(task.as_str(), &ended.output).ok_or_else(|| {
             NotCompiled::Failed(format!("its compiled code is damaged, or larger than {MAX_COMPILED} bytes"))
         })?;
-        let component = load(engine, &code).map_err(|error| {
+        let component = load(engine, Checked::Made(code)).map_err(|error| {
             NotCompiled::Failed(format!("its compiled code was not taken by the engine: {error:#}"))
         })?;
-        self.cache.put(&Name::new(sha256, &key_of(engine)), code.0);
+        self.cache.put(&Name::new(sha256, &key_of(engine)), code);
         Ok(component)
     }
 }
 
-/// Code whose digest has been compared. Made by the two functions below, and by nothing else.
-struct Checked<'a>(&'a [u8]);
+/// An empty file without a name. The engine maps it, where it would copy bytes into pages that it has to touch one by one.
+fn in_memory() -> io::Result<File> {
+    Ok(memfd_create("weir-code", MemfdFlags::CLOEXEC)?.into())
+}
 
-impl<'a> Checked<'a> {
+/// Code whose digest is compared.
+enum Checked<'a> {
     /// What a compiler child of ours has answered.
-    fn made(task: Task, ended: &'a Ended) -> Option<Self> {
-        frame::content(task.as_str(), &ended.output).map(Self)
-    }
-
+    Made(&'a [u8]),
     /// What was kept of such an answer.
-    fn kept(file: &'a Cached) -> Option<Self> {
-        file.code().map(Self)
-    }
+    Kept(Cached),
 }
 
 /// Makes compiled code callable.
-fn load(engine: &Engine, code: &Checked<'_>) -> wasmtime::Result<Component> {
+fn load(engine: &Engine, code: Checked<'_>) -> wasmtime::Result<Component> {
+    let file = match code {
+        Checked::Made(code) => in_memory().and_then(|mut file| file.write_all(code).map(|()| file))?,
+        Checked::Kept(cached) => cached.code()?,
+    };
     // SAFETY: `Checked` is what a process of our own image wrote to a pipe of ours, or what we wrote of
     // that into a folder of this user alone (`cache.rs` checks owner and mode, of the file too), with its
-    // digest compared. wasmtime itself checks version and settings.
+    // digest compared. `file` is a copy that nobody else has, so it stays as it is. wasmtime itself checks
+    // version and settings.
     #[expect(clippy::disallowed_methods, reason = "this is the one place that may")]
     unsafe {
-        Component::deserialize(engine, code.0)
+        Component::deserialize_file(engine, format!("/proc/self/fd/{}", file.as_raw_fd()))
     }
 }
 

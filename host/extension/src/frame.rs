@@ -5,7 +5,9 @@
 //! another place: the label is not in the frame, whoever reads it knows it. That is against accidents: who may write
 //! a frame could compute any digest, and is kept out by the owner and mode of its folder.
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use std::io::{self, BufRead, BufReader, Read, Write};
+
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128_with_seed};
 
 /// What a frame begins with.
 pub(crate) const MAGIC: &[u8; 12] = b"weir-frame2\n";
@@ -15,11 +17,30 @@ pub(crate) const HEADER: usize = MAGIC.len() + 8 + 16;
 
 /// The header of a frame.
 pub(crate) fn header(label: &str, content: &[u8]) -> Vec<u8> {
-    let mut header = Vec::with_capacity(HEADER);
-    header.extend_from_slice(MAGIC);
-    header.extend_from_slice(&(content.len() as u64).to_le_bytes());
-    header.extend_from_slice(&digest(label, content));
-    header
+    header_of(content.len(), digest(label, content))
+}
+
+fn header_of(length: usize, digest: [u8; 16]) -> Vec<u8> {
+    [&MAGIC[..], &(length as u64).to_le_bytes(), &digest].concat()
+}
+
+/// Copies the content of what is one frame and nothing else, piece by piece.
+///
+/// # Errors
+/// When it has another label or is damaged: what was copied is worth nothing then.
+pub(crate) fn copy_content(label: &str, frame: impl Read, to: &mut impl Write) -> io::Result<()> {
+    let (mut frame, mut header) = (BufReader::with_capacity(128 << 10, frame), [0; HEADER]);
+    frame.read_exact(&mut header)?;
+    let (mut digest, mut length) = (Xxh3::with_seed(xxh3_64(label.as_bytes())), 0);
+    while let piece @ [_, ..] = frame.fill_buf()? {
+        digest.update(piece);
+        to.write_all(piece)?;
+        let taken = piece.len();
+        length += taken;
+        frame.consume(taken);
+    }
+    let is_whole = header_of(length, digest.digest128().to_le_bytes()) == header;
+    if is_whole { Ok(()) } else { Err(io::Error::other("its digest differs")) }
 }
 
 /// The content of a frame, wherever the frame begins; `None` if there is none with this label or it is

@@ -1,14 +1,14 @@
 //! Compiled code by the artifact's digest and the engine, in a folder that only this user may enter.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 use tracing::{debug, warn};
 
-use super::MAX_COMPILED;
+use super::{MAX_COMPILED, in_memory};
 use crate::frame;
 
 /// How many compiled components are kept; the ones written longest ago go first. A host with more
@@ -29,16 +29,21 @@ impl Name {
     }
 }
 
-/// Compiled code, and the header that it is read with.
+/// A file of compiled code that weir can have written.
 pub(super) struct Cached {
-    bytes: Vec<u8>,
+    file: File,
     name: Name,
 }
 
 impl Cached {
-    /// The code, if it is whole and that of its name.
-    pub(super) fn code(&self) -> Option<&[u8]> {
-        frame::content(&self.name.0, &self.bytes)
+    /// The code, as a file in memory that nobody else has.
+    ///
+    /// # Errors
+    /// When it is not whole, or not that of its name.
+    pub(super) fn code(self) -> io::Result<File> {
+        let mut code = in_memory()?;
+        frame::copy_content(&self.name.0, self.file, &mut code)?;
+        Ok(code)
     }
 }
 
@@ -60,8 +65,8 @@ impl Cache {
     /// whole is for [`Cached::code`] to say.
     pub(super) fn get(&self, name: Name) -> Option<Cached> {
         let path = self.path(&name);
-        match read_own(&path) {
-            Ok(bytes) => Some(Cached { bytes, name }),
+        match open_own(&path) {
+            Ok(file) => Some(Cached { file, name }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(path = %path.display(), %error, "compiled code cannot be read; compiling again");
@@ -118,8 +123,8 @@ impl Cache {
     }
 }
 
-/// Reads a file that is to be run: a plain file of this user that nobody else may write.
-fn read_own(path: &Path) -> io::Result<Vec<u8>> {
+/// Opens a file that is to be run: a plain file of this user that nobody else may write.
+fn open_own(path: &Path) -> io::Result<File> {
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).expect("open flags are small");
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     let metadata = file.metadata()?;
@@ -130,9 +135,7 @@ fn read_own(path: &Path) -> io::Result<Vec<u8>> {
     if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
         return Err(io::Error::other("weir did not write it: another user owns it or may write it"));
     }
-    let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
-    file.take(most).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    Ok(file)
 }
 
 /// Makes a folder that only this user may enter, or checks that it is one. What lies in it is run.
@@ -157,6 +160,8 @@ pub(crate) fn private_folder(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Seek};
+
     use super::*;
 
     fn cache(folder: &tempfile::TempDir) -> Cache {
@@ -168,7 +173,9 @@ mod tests {
     }
 
     fn kept(cache: &Cache, sha256: &str) -> Option<Vec<u8>> {
-        cache.get(name(sha256))?.code().map(<[u8]>::to_vec)
+        let (mut file, mut code) = (cache.get(name(sha256))?.code().ok()?, Vec::new());
+        file.rewind().and_then(|()| file.read_to_end(&mut code)).unwrap();
+        Some(code)
     }
 
     #[test]
