@@ -64,8 +64,9 @@ fn measure() -> Option<bool> {
         // Other bytes each time: nothing is found compiled. What is in force soon is compiled again behind, by
         // the better compiler, which takes longer than a round.
         salt += 1;
+        let salted = artifacts::salted(&hard, salt);
         let mut beside = thread::scope(|scope| {
-            scope.spawn(|| weir.register(HARD, &artifacts::salted(&hard, salt)).ok());
+            scope.spawn(|| weir.register(HARD, &salted).ok());
             round()
         });
         let code = weir.extension(HARD).map(|said| said["code"].clone());

@@ -7,6 +7,7 @@
 //! Work by filters that may not work at all has threads of its own, one for those that are new and one for those that have
 //! broken lately. One that has worked, and loops now, takes a thread from those that work once for each subscription.
 
+mod queue;
 mod seat;
 mod worker;
 
@@ -17,11 +18,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::chain::{Pinned, Standing};
+use queue::Queue;
 pub use seat::{Held, Judging};
 use seat::{Seat, Watched};
 pub use worker::Worker;
@@ -70,18 +72,18 @@ pub struct Workers {
 /// The queues of all standings. Bounded by the places, but for what waits for filters that may not work: those are batches
 /// that somebody waits for, one for each subscription that has such a filter, and one for each pull of RocketMQ's.
 struct Queues {
-    by_standing: [(Sender<Next>, Receiver<Next>); 3],
+    by_standing: [Queue<Next>; 3],
     /// The pool is being dropped: nothing is handed on.
     closing: AtomicBool,
 }
 
 impl Queues {
-    fn of(&self, standing: Standing) -> &Receiver<Next> {
-        &self.by_standing[standing as usize].1
+    fn of(&self, standing: Standing) -> &Queue<Next> {
+        &self.by_standing[standing as usize]
     }
 
     fn put(&self, standing: Standing, next: Next) {
-        self.by_standing[standing as usize].0.send(next).expect("the other end is here, too");
+        self.of(standing).put(next);
     }
 }
 
@@ -133,7 +135,7 @@ impl Workers {
     #[doc(hidden)]
     pub fn held_after(n: usize, held_after: Duration) -> Self {
         let n = n.max(1);
-        let by_standing = std::array::from_fn(|_| unbounded());
+        let by_standing = std::array::from_fn(|_| Queue::new());
         let queues = Arc::new(Queues { by_standing, closing: AtomicBool::new(false) });
         let threads = [Standing::Works, Standing::New, Standing::Broke].map(|of| Threads {
             of,
@@ -319,10 +321,10 @@ impl Thread {
 fn work(own: Standing, queues: &Queues, seat: &Arc<Seat>) {
     let (mut worker, jobs) = (Worker::on(seat), queues.of(own));
     while !seat.is_replaced() {
-        let job = match jobs.recv_timeout(IDLE) {
-            Ok(Some(job)) => job,
-            Ok(None) | Err(RecvTimeoutError::Disconnected) => break,
-            Err(RecvTimeoutError::Timeout) => {
+        let job = match jobs.take(IDLE) {
+            Some(Some(job)) => job,
+            Some(None) => break,
+            None => {
                 seat.begin(None);
                 worker.forget_gone();
                 seat.rest();
