@@ -1,10 +1,10 @@
 //! Azure Blob Storage as Microsoft's own emulator speaks it, over a folder.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::wait;
 use crate::weir::Home;
 
 /// The container that is there.
@@ -32,20 +32,20 @@ impl Azure {
         if !crate::is_there(&emulator.join(".ready"), "azure") {
             return None;
         }
-        // One that was free a moment ago mostly still is.
-        let address =
-            TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
-        let child = Command::new(emulator.join("node_modules/.bin/azurite-blob"))
+        let mut child = Command::new(emulator.join("node_modules/.bin/azurite-blob"))
             .args(["--silent", "--disableTelemetry", "--skipApiVersionCheck", "--blobHost", "127.0.0.1"])
-            .args(["--blobPort", &address.port().to_string(), "--location"])
+            .args(["--blobPort", "0", "--location"])
             .arg(folder)
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .expect("the emulator is started");
+        let said = BufReader::new(child.stdout.as_mut().expect("piped above")).lines();
+        let address =
+            said.map_while(Result::ok).find_map(|line| line.split_once("listens on http://")?.1.parse().ok());
+        let address = address.expect("the emulator says where it listens");
         let azure = Self { child, address };
-        wait::until("the emulator to listen", || TcpStream::connect(address).map(drop));
         let made = Command::new("node")
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/azure/container.mjs"))
             .args([&azure.url(), CONTAINER, ACCOUNT, KEY])
