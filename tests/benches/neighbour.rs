@@ -1,6 +1,9 @@
 //! What others notice of a component that is built to make compilers suffer: the time from publishing to
 //! delivery of a filtered topic while weir compiles it, beside the same without.
 //!
+//! A round lasts from the upload until the best code is in force, and the next one as long without. Its first two seconds, with
+//! the upload and the first code, are shown by themselves, too.
+//!
 //! Rounds of both follow each other, so that a machine that changes its speed changes it for both; the ratio
 //! is the median of the ratios of neighbouring rounds. Publisher, consumer and weir share the machine.
 //!
@@ -19,8 +22,9 @@ const TOPIC: &str = "persistent://public/default/steady";
 const CLASS: &str = "demo.UrgentWest";
 const HARD: &str = "demo.Hard";
 
-const PAIRS: usize = 9;
-const ROUND: Duration = Duration::from_secs(2);
+const PAIRS: usize = 7;
+/// A round is made of parts of this length.
+const PART: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The 99th percentile beside the compilations, over that without.
@@ -53,48 +57,49 @@ fn measure() -> Option<bool> {
     weir.wait_in_force(CLASS, &artifact);
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
     let mut ends = Ends::new(weir.pulsar, TOPIC);
-    let mut round = || ends.times(ROUND, PAUSE, &[("region", "us-west"), ("priority", "7")]);
+    let mut part = || ends.times(PART, PAUSE, &[("region", "us-west"), ("priority", "7")]);
 
-    let (mut salt, mut behind) = (0, 0);
-    // The first round meets cold caches on both sides.
-    round();
-    let mut rows = [Row::new("alone"), Row::new("beside")];
-    for _ in 0..PAIRS {
-        let mut alone = round();
-        // Other bytes each time: nothing is found compiled. What is in force soon is compiled again behind, by
-        // the better compiler, which takes longer than a round.
-        salt += 1;
+    // The first one meets cold caches on both sides.
+    part();
+    let mut rows = ["alone", "beside", "its first two seconds"].map(Row::new);
+    let mut seconds = 0;
+    for salt in (1..).take(PAIRS) {
+        // Other bytes each time: nothing is found compiled.
         let salted = artifacts::salted(&hard, salt);
         let mut beside = thread::scope(|scope| {
             scope.spawn(|| weir.register(HARD, &salted).ok());
-            round()
+            vec![part(), part()]
         });
-        let code = weir.extension(HARD).map(|said| said["code"].clone());
-        behind += usize::from(code == Some("winch".into()));
+        while weir.extension(HARD).is_some_and(|said| said["code"] == "winch") {
+            assert!(beside.len() < 120, "Cranelift's code does not come");
+            beside.push(part());
+        }
         let _ = weir.call("DELETE", &format!("/weir/v1/extensions/{HARD}"), b"").ok();
-        for (row, times) in rows.iter_mut().zip([&mut alone, &mut beside]) {
-            row.middles.push(percentile(times, 0.5));
-            row.tails.push(percentile(times, 0.99));
+        let alone: Vec<_> = beside.iter().map(|_| part()).collect();
+        seconds += beside.len();
+        for (row, mut times) in rows.iter_mut().zip([alone.concat(), beside.concat(), beside[..2].concat()]) {
+            row.middles.push(percentile(&mut times, 0.5));
+            row.tails.push(percentile(&mut times, 0.99));
         }
     }
-    let [alone, beside] = &rows;
-    let (middle, tail) = (ratio(&beside.middles, &alone.middles), ratio(&beside.tails, &alone.tails));
     println!("from publishing to delivery through a component, microseconds at 1000 messages a second");
     println!(
-        "{PAIRS} pairs of rounds, medians; {} KiB compiled all through {behind} of them\n",
-        hard.len() >> 10
+        "{PAIRS} pairs of rounds, medians; {} KiB are compiled in {} s\n",
+        hard.len() >> 10,
+        seconds / PAIRS
     );
-    println!("{:<10}{:>10}{:>10}", "", "p50", "p99");
-    for Row { name, middles, tails } in rows {
-        println!("{name:<10}{:>10.0}{:>10.0}", median(middles), median(tails));
+    println!("{:<24}{:>10}{:>10}", "", "p50", "p99");
+    let [alone, beside, _] = &rows;
+    for Row { name, middles, tails } in &rows {
+        let (middle, tail) = (median(middles.iter().copied()), median(tails.iter().copied()));
+        println!(
+            "{name:<24}{middle:>10.0}{tail:>10.0}{:>9.2}x{:>9.2}x",
+            ratio(middles, &alone.middles),
+            ratio(tails, &alone.tails)
+        );
     }
-    let held = tail <= BAR && behind == PAIRS;
-    let said = match held {
-        true => "held",
-        false if behind < PAIRS => "NOT MEASURED: it was compiled before the round was over",
-        false => "NOT HELD",
-    };
-    println!("{:<10}{middle:>9.2}x{tail:>9.2}x  bar {BAR}x {said}", "ratio");
+    let held = ratio(&beside.tails, &alone.tails) <= BAR;
+    println!("p99 beside: bar {BAR}x {}", if held { "held" } else { "NOT HELD" });
     Some(held)
 }
 

@@ -4,6 +4,7 @@
 //! A child learns its task from an environment variable, gets its input on standard input and answers
 //! with a frame on standard output. What the tasks are is in `compiled/` and `native/`.
 
+use std::any::Any;
 use std::io::{self, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
@@ -167,18 +168,22 @@ pub(crate) enum End {
     Itself,
     /// It took too long.
     Clock,
-    /// [`Ender::end`] was called.
+    /// [`Ender::end`] was called, or what it worked for is gone.
     Ender,
 }
 
 /// Ends a child from another thread, and those started later.
 #[derive(Default)]
-pub(crate) struct Ender(Mutex<(bool, Option<mpsc::Sender<End>>)>);
+pub(crate) struct Ender {
+    state: Mutex<(bool, Option<mpsc::Sender<End>>)>,
+    /// See [`Ender::work_for`].
+    purpose: Mutex<Option<Weak<dyn Any + Send + Sync>>>,
+}
 
 impl Ender {
     /// Ends the running child, if there is one; none is started from here on.
     pub(crate) fn end(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.0 = true;
         if let Some(running) = state.1.take() {
             // It has ended meanwhile if nobody listens.
@@ -187,11 +192,30 @@ impl Ender {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.0.lock().0
+        self.state.lock().0
+    }
+
+    /// From here on children work for this: one is ended within a second once it is gone.
+    pub(crate) fn work_for(&self, purpose: Weak<dyn Any + Send + Sync>) {
+        *self.purpose.lock() = Some(purpose);
+    }
+
+    /// Waits for a child's end.
+    fn wait(&self, end: &Receiver<End>, timeout: Duration) -> End {
+        let begun = Instant::now();
+        while let Some(left) = timeout.checked_sub(begun.elapsed()) {
+            if let Ok(by) = end.recv_timeout(left.min(Duration::from_secs(1))) {
+                return by;
+            }
+            if self.purpose.lock().as_ref().is_some_and(|purpose| purpose.strong_count() == 0) {
+                return End::Ender;
+            }
+        }
+        End::Clock
     }
 
     fn attach(&self, running: mpsc::Sender<End>) -> io::Result<()> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.0 {
             return Err(io::Error::new(io::ErrorKind::Interrupted, "weir is stopping"));
         }
@@ -256,7 +280,7 @@ fn converse(child: &mut Child, errand: &Errand<'_>, ender: &Ender) -> io::Result
             seen
         });
         let by = match attached {
-            Ok(()) => end.recv_timeout(errand.timeout).unwrap_or(End::Clock),
+            Ok(()) => ender.wait(&end, errand.timeout),
             Err(_) => End::Ender,
         };
         if by != End::Itself {
@@ -295,7 +319,8 @@ struct Drained {
 impl Drained {
     /// Reads to the end, keeping the first bytes: a writer whose reader stops would wait for ever.
     fn start(pipe: impl Read + Send + 'static, keep: u64) -> io::Result<Self> {
-        let kept = Arc::new(Mutex::default());
+        // To grow would copy megabytes; what is not written to takes no memory.
+        let kept = Arc::new(Mutex::new(Vec::with_capacity(keep.min(16 << 20) as usize)));
         let (ended, at_end) = mpsc::channel();
         let into = Arc::downgrade(&kept);
         std::thread::Builder::new().name("child-output".into()).spawn(move || {

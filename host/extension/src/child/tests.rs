@@ -75,7 +75,7 @@ fn a_child_is_ended_by_another_thread_and_none_started_after() {
     let begun = Instant::now();
     std::thread::scope(|scope| {
         let running = scope.spawn(|| run(&shell("exec cat < /dev/zero"), &errand, &ender).unwrap().by);
-        while ender.0.lock().1.is_none() {
+        while ender.state.lock().1.is_none() {
             std::thread::yield_now();
         }
         ender.end();
@@ -83,6 +83,14 @@ fn a_child_is_ended_by_another_thread_and_none_started_after() {
     });
     assert_eq!(run(&shell("exec cat < /dev/zero"), &errand, &ender).unwrap().by, End::Ender);
     assert!(begun.elapsed() < LONG);
+}
+
+#[test]
+fn a_child_is_ended_when_what_it_works_for_is_gone() {
+    let ender = Ender::default();
+    ender.work_for(Weak::<()>::new());
+    let errand = Errand { task: Task::Behind, input: b"", timeout: LONG, max_output: 0 };
+    assert_eq!(run(&shell("exec cat < /dev/zero"), &errand, &ender).unwrap().by, End::Ender);
 }
 
 /// What a script says first: the number of a process.

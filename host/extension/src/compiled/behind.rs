@@ -80,6 +80,7 @@ impl Shared {
             if code.strong_count() == 0 {
                 continue;
             }
+            self.ender.work_for(code.clone());
             let began = Instant::now();
             let made = self.compiler.best(&self.runtime, &bytes, &sha256, &self.ender);
             drop(bytes);
