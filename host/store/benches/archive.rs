@@ -14,12 +14,13 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use crossbeam_channel::{after, unbounded};
+use crossbeam_channel::after;
 use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
@@ -188,7 +189,8 @@ fn batches() -> Vec<Bytes> {
 fn append(store: &Store, entries: &[Bytes], count: u64) -> Result<(), Failure> {
     let log = store.entries();
     for group in 0..count.div_ceil(1000) {
-        let (sender, answers) = unbounded();
+        // It sleeps at once, as a client at its socket does; crossbeam's would yield the processor first.
+        let (sender, answers) = mpsc::channel();
         let (first, group) = (group * 1000, (count - group * 1000).min(1000));
         for entry in entries.iter().cycle().skip(first as usize).take(group as usize) {
             let sender = sender.clone();

@@ -4,8 +4,7 @@
 //! slowest hundredth take ten times as long. So whoever has much to do does it in small pieces, and no faster than
 //! [`BESIDE_BYTES`] a second. With nobody there he does not wait; nor where much is appended, or he would fall behind.
 //!
-//! Measured with 700 appends a second on two processors, and a disk that syncs in 0.4 ms: their 99th percentile is 1.4 to 2.1
-//! times what it is without (`make bench`, `archive`); beside an offload that does not wait it is 6 to 10 times.
+//! The bench `archive` measures it; figures are in `docs/performance.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -17,8 +16,8 @@ use parking_lot::{Condvar, Mutex};
 const BESIDE_BYTES: u64 = 24 << 20;
 
 /// Whoever does less than so many times what is appended does not wait. Each byte is written, read back, and later read once
-/// more: so he does twice as much as comes.
-const KEEPS_UP: u64 = 6;
+/// more: so he does a third more than comes.
+const KEEPS_UP: u64 = 4;
 
 /// Where a piece takes long, others want the machine, too: it is left to them for so many times as long …
 const REST: u32 = 9;
