@@ -15,12 +15,11 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::process::Resource;
+use rustix::process::{Resource, setpriority_process};
 use tracing::{debug, warn};
 use wasmtime::Engine;
 use wasmtime::component::Component;
@@ -34,12 +33,10 @@ mod behind;
 mod cache;
 #[cfg(test)]
 mod tests;
-mod yielding;
 
 pub(crate) use behind::Behind;
 pub(crate) use cache::{Cache, private_folder};
 use cache::{Cached, Name};
-use yielding::Patience;
 
 /// Address space of the child. A component of 2.6 MB needed 192 MB.
 const CHILD_MEMORY: u64 = 1 << 30;
@@ -53,11 +50,12 @@ const CHILD_TIMEOUT: Duration = Duration::from_secs(120);
 /// As above, where nobody waits for it.
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// How long a child that somebody waits for is content with what others leave it.
-const CHILD_PATIENCE: Patience = Patience { look: Duration::from_millis(100), nice: 10 };
+/// The niceness of a child that somebody waits for: a tenth of a busy processor. Under `SCHED_IDLE` others waited longer
+/// (bench `neighbour`): the kernel takes a processor that runs such a thread for a free one, and wakes them there.
+const CHILD_NICE: i32 = 10;
 
-/// As above, where nobody waits for it.
-const BEHIND_PATIENCE: Patience = Patience { look: Duration::from_secs(10), nice: 19 };
+/// As above, where nobody waits for it: a seventieth.
+const BEHIND_NICE: i32 = 19;
 
 /// The most compiled code that is taken from a child. A component of 13 MB compiles to three times that.
 const MAX_COMPILED: u64 = 256 << 20;
@@ -68,19 +66,16 @@ const MAX_COMPILED: u64 = 256 << 20;
 /// A sentence, when it is no valid component, or none that this compiler can compile.
 pub(crate) fn compile(task: Task) -> Result<(), String> {
     child::limit_self(&limits(CHILD_CPU_SECONDS))?;
+    // A courtesy: who is nicer already stays so.
+    let _ = setpriority_process(None, if task == Task::Behind { BEHIND_NICE } else { CHILD_NICE });
     let mut bytes = Vec::new();
     io::stdin()
         .lock()
         .read_to_end(&mut bytes)
         .map_err(|error| format!("the component cannot be read: {error}"))?;
     let tier = if task == Task::Winch { Tier::Winch } else { Tier::Cranelift };
-    let bytes: Arc<[u8]> = bytes.into();
-    let patience = if task == Task::Behind { BEHIND_PATIENCE } else { CHILD_PATIENCE };
-    let code = yielding::give_way(patience, move || {
-        let engine = Runtime::compiling_engine(tier).map_err(|error| format!("{error:#}"))?;
-        engine.precompile_component(&bytes).map_err(|error| format!("{error:#}"))
-    })?;
-    child::answer(task, &code?)
+    let code = Runtime::compiling_engine(tier).and_then(|engine| engine.precompile_component(&bytes));
+    child::answer(task, &code.map_err(|error| format!("{error:#}"))?)
 }
 
 /// The limits of a child that may work for so many seconds.

@@ -1,7 +1,7 @@
 //! Work for several threads, which sleep at once when there is none.
 //!
 //! The channels of crossbeam yield the processor a few times first. Beside a busy process,
-//! even one under `SCHED_IDLE`, a thread that has yielded stays away for a tick of the scheduler, and cannot be woken.
+//! however nice, a thread that has yielded stays away for a tick of the scheduler, and cannot be woken.
 
 use std::collections::VecDeque;
 use std::time::Duration;
