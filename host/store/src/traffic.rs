@@ -27,6 +27,9 @@ const LONGEST_REST: Duration = Duration::from_millis(100);
 /// A piece waits for the end of an append, behind which the next one may be a while; where they come so often.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
+/// Behind a sync, those who have waited for it want the processors for so long.
+const ANSWERING: Duration = Duration::from_micros(50);
+
 /// Somebody appends if he did within this time.
 const LATELY: Duration = Duration::from_secs(1);
 
@@ -109,8 +112,12 @@ pub(crate) struct Turns<'a> {
 impl Turns<'_> {
     /// Whether appends come first.
     fn gives_way(&self) -> bool {
-        let appended = self.traffic.so_far();
-        appended.is_lately() && (appended.bytes - self.appended) * KEEPS_UP <= self.did + FIRST_BYTES
+        self.traffic.is_there() && self.behind() <= FIRST_BYTES
+    }
+
+    /// How many bytes more he should have done to keep up.
+    fn behind(&self) -> u64 {
+        ((self.traffic.so_far().bytes - self.appended) * KEEPS_UP).saturating_sub(self.did)
     }
 
     /// Behind each piece, of so many bytes of entries: waits until it is time for the next one.
@@ -121,10 +128,15 @@ impl Turns<'_> {
         if gives_way {
             let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / BESIDE_BYTES);
             let took = self.begun.elapsed();
-            rest(time.saturating_sub(took).max(took * REST).min(LONGEST_REST));
+            // Else a piece follows each append: after a rest, several would have to be done at once.
+            if self.behind() <= FIRST_BYTES / 4 {
+                rest(time.saturating_sub(took).max(took * REST).min(LONGEST_REST));
+            }
             let mut appended = self.traffic.appended.lock();
             if appended.last.is_some_and(|last| last.elapsed() < LONGEST_WAIT) {
                 self.traffic.synced.wait_for(&mut appended, LONGEST_WAIT);
+                drop(appended);
+                rest(ANSWERING);
             }
         } else {
             // Whoever waits for this processor gets it now, and not in a slice of time.
