@@ -33,19 +33,19 @@
 //!
 //! # Which compression
 //!
-//! Of 32 MiB, part of `make bench` (`--bench object`), medians of seven turns on a busy machine with two cores, so
+//! Of 32 MiB, part of `make bench` (`--bench object`), medians of seven turns on a shared machine with two cores, so
 //! compare the rows and not with elsewhere: size, then MB of entries a second, written and verified.
 //!
 //! | | events of 200 B, one an entry | batches of 100 | batches that their producer packed |
 //! | --- | --- | --- | --- |
-//! | none | 1.05x, 670, 2700 | 1.00x, 1200, 11000 | 1.00x, 2200, 16000 |
-//! | LZ4 | 0.37x, 410, 740 | 0.36x, 490, 1900 | 1.00x, 1100, 13000 |
-//! | Zstandard 1 | 0.22x, 130, 180 | 0.21x, 160, 470 | 1.00x, 900, 13000 |
-//! | Zstandard 3 | 0.24x, 60, 140 | 0.23x, 70, 260 | 1.00x, 220, 12000 |
-//! | Zstandard 6 | 0.20x, 15, 110 | 0.19x, 24, 380 | 1.00x, 43, 12000 |
-//! | Zstandard 9 | 0.20x, 11, 200 | 0.19x, 26, 660 | 1.00x, 38, 11000 |
+//! | none | 1.05x, 2300, 6100 | 1.00x, 1800, 5200 | 1.00x, 3500, 4700 |
+//! | LZ4 | 0.38x, 600, 2200 | 0.36x, 610, 3300 | 1.00x, 1600, 4800 |
+//! | Zstandard 1 | 0.23x, 370, 950 | 0.22x, 400, 1600 | 1.00x, 940, 4700 |
+//! | Zstandard 3 | 0.23x, 260, 970 | 0.22x, 270, 1200 | 1.00x, 490, 4400 |
+//! | Zstandard 6 | 0.21x, 81, 1100 | 0.20x, 87, 1300 | 1.00x, 140, 7300 |
+//! | Zstandard 9 | 0.20x, 49, 1200 | 0.19x, 54, 1500 | 1.00x, 140, 8900 |
 //!
-//! LZ4 is the default: a consumer that catches up waits for unpacking, which is four times as fast as
+//! LZ4 is the default: a consumer that catches up waits for unpacking, which is twice as fast as
 //! Zstandard's. Zstandard 1 is for those whom bytes cost more than time; higher levels are not worth theirs.
 
 pub mod codec;
