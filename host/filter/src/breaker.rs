@@ -145,6 +145,11 @@ impl Breaker {
         *self = Self { filter, proven: true, ..Self::default() };
     }
 
+    /// A message from elsewhere got a verdict: the rest is over, and what breaks here is still not to be acknowledged.
+    pub(crate) fn worked_elsewhere(&mut self, filter: u64) {
+        *self = Self { filter, proven: true, unanswered: self.unanswered, ..Self::default() };
+    }
+
     /// As [`broke`](Self::broke), of messages that had been judged before: only after a rest it counts.
     pub(crate) fn broke_again(
         &mut self,

@@ -23,7 +23,7 @@ impl Worker {
     }
 
     /// Asks the filters that have had to rest about the last of these messages, from elsewhere in the topic. One that gives
-    /// a verdict works: it is the messages at the cursor that are bad, and they bear the policy. Else a run of them would
+    /// a verdict works: it is the messages at the cursor that are bad, and they are withheld. Else a run of them would
     /// keep all that lies behind it waiting for ever.
     pub fn hear_witness(&mut self, chain: &Pinned, messages: &Messages<'_>) {
         let Some(last) = (0..).take(messages.len()).last() else { return };
@@ -35,7 +35,7 @@ impl Worker {
                 && !chain.is_left_alone(filter)
                 && self.ask_aside(filter, messages, &[last]).0.iter().any(Answer::is_verdict)
             {
-                breaker.worked(filter.id());
+                breaker.lock().worked_elsewhere(filter.id());
             }
         }
     }

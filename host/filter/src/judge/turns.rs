@@ -204,3 +204,35 @@ fn a_turn_ends_within_a_batch_and_the_next_goes_on_there() {
     assert_eq!(outcomes, verdicts(MESSAGES));
     assert!(turns > 1, "800 ms were one turn");
 }
+
+/// The same witness would be heard after each rest, and a backlog be acknowledged a few messages at a time.
+#[test]
+fn nothing_is_discarded_on_the_word_of_a_witness() {
+    let pace = Arc::<Pace>::default();
+    let (chain, mut worker) = (chain(&pace, Duration::ZERO), Worker::default());
+    let pinned = chain.pin();
+    let [many, one] = [100, 1].map(|messages| {
+        let mut view = pinned.view();
+        view.append(messages);
+        view
+    });
+    assert!(matches!(worker.judge_turn(&pinned, &many, 0), Judgement::Paused(_)));
+    pace.most.store(1, Ordering::Relaxed);
+    worker.hear_witness(&pinned, &one);
+    pace.most.store(0, Ordering::Relaxed);
+    let judged = worker.judge_turn(&chain.pin(), &one, 0);
+    assert!(
+        matches!(&judged, Judgement::Judged(all) if matches!(all[..], [Outcome::Withhold(_)])),
+        "{judged:?}"
+    );
+}
+
+#[test]
+fn one_message_that_uses_up_a_turn_is_not_everything() {
+    let chain = chain(&Arc::default(), Duration::ZERO);
+    let pinned = chain.pin();
+    let mut view = pinned.view();
+    view.append(100);
+    let judged = Worker::with_patience(Duration::ZERO).judge_turn(&pinned, &view, 0);
+    assert!(matches!(&judged, Judgement::Judged(all) if all.len() == 1), "{judged:?}");
+}
