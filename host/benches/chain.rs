@@ -233,12 +233,12 @@ fn main() -> ExitCode {
     for (form, of) in &forms {
         // Two subscriptions with one filter: each is judged by one worker at a time. Pulls of a RocketMQ group are not.
         let chains = [(); 2].map(|()| of.chain(&THREE[..1]));
-        let shared = scaling(|_| judging(Arc::clone(&chains[0]), &messages));
-        println!("{:<34}{shared:>23.2}x", format!("{form}, both for one group"));
-        let ratio = scaling(|nth| judging(Arc::clone(&chains[nth]), &messages));
-        held &= ratio >= WORKERS_BAR;
-        let verdict = if ratio >= WORKERS_BAR { "held" } else { "NOT HELD" };
-        println!("{form:<34}{ratio:>23.2}x  at least {WORKERS_BAR}x {verdict}");
+        for (whose, n_chains) in [("two subscriptions", 2), ("one group", 1)] {
+            let ratio = scaling(|nth| judging(Arc::clone(&chains[nth % n_chains]), &messages));
+            held &= ratio >= WORKERS_BAR;
+            let verdict = if ratio >= WORKERS_BAR { "held" } else { "NOT HELD" };
+            println!("{:<34}{ratio:>23.2}x  at least {WORKERS_BAR}x {verdict}", format!("{form}, {whose}"));
+        }
     }
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

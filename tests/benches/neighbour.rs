@@ -2,7 +2,7 @@
 //! delivery of a filtered topic while weir compiles it, beside the same without.
 //!
 //! A round lasts from the upload until the best code is in force, and the next one as long without. Its first two seconds, with
-//! the upload and the first code, are shown by themselves, too.
+//! the upload and the first code, are held to the bar by themselves, too.
 //!
 //! Rounds of both follow each other, so that a machine that changes its speed changes it for both; the ratio
 //! is the median of the ratios of neighbouring rounds. Publisher, consumer and weir share the machine.
@@ -74,6 +74,7 @@ fn measure() -> Option<bool> {
             assert!(beside.len() < 120, "Cranelift's code does not come");
             beside.push(part());
         }
+        assert!(beside.len() > 2, "not measured: it was compiled within two seconds");
         let _ = weir.call("DELETE", &format!("/weir/v1/extensions/{HARD}"), b"").ok();
         let alone: Vec<_> = beside.iter().map(|_| part()).collect();
         seconds += beside.len();
@@ -89,7 +90,7 @@ fn measure() -> Option<bool> {
         seconds / PAIRS
     );
     println!("{:<24}{:>10}{:>10}", "", "p50", "p99");
-    let [alone, beside, _] = &rows;
+    let [alone, beside @ ..] = &rows;
     for Row { name, middles, tails } in &rows {
         let (middle, tail) = (median(middles.iter().copied()), median(tails.iter().copied()));
         println!(
@@ -98,8 +99,8 @@ fn measure() -> Option<bool> {
             ratio(tails, &alone.tails)
         );
     }
-    let held = ratio(&beside.tails, &alone.tails) <= BAR;
-    println!("p99 beside: bar {BAR}x {}", if held { "held" } else { "NOT HELD" });
+    let held = beside.iter().all(|row| ratio(&row.tails, &alone.tails) <= BAR);
+    println!("p99 of both: bar {BAR}x {}", if held { "held" } else { "NOT HELD" });
     Some(held)
 }
 
