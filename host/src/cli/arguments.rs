@@ -40,8 +40,6 @@ pub(super) fn number(text: &str) -> Result<u64, String> {
 /// # Errors
 /// When it is none.
 pub(super) fn message(text: &str) -> Result<String, String> {
-    // Of a message in chunks, clients print the first and the last: what is said of the first is said of all.
-    let text = text.split_once(';').map_or(text, |(first, _)| first);
     let printed = text.strip_prefix('(').and_then(|text| text.strip_suffix(')'));
     let text = printed.map_or_else(|| text.to_owned(), |text| text.replace(", ", ",").replace(',', ":"));
     let parts: Vec<&str> = text.split(':').collect();
@@ -51,6 +49,18 @@ pub(super) fn message(text: &str) -> Result<String, String> {
         && parts[2..].iter().all(|part| *part == "-1" || part.parse::<u32>().is_ok());
     let expected = "expected ledger:entry, ledger:entry:partition or ledger:entry:partition:index";
     if is_id { Ok(text) } else { Err(expected.to_owned()) }
+}
+
+/// As [`message`], or the first and the last chunk of one, as clients print them: that gives the first. Only for asking,
+/// as what is said of the first is said of all; to release or drop it alone would tear the message.
+///
+/// # Errors
+/// When it is neither.
+pub(super) fn message_or_chunks(text: &str) -> Result<String, String> {
+    match text.split_once(';') {
+        Some((first, last)) => message(last).and(message(first)),
+        None => message(text),
+    }
 }
 
 /// A number of partitions.
@@ -72,7 +82,7 @@ mod tests {
         for id in ["5:3", "5:3:-1", "5:3:2:0"] {
             assert_eq!(message(id), Ok(id.to_owned()));
         }
-        assert_eq!(message("(5,3,-1,-1);(5,4,-1,-1)"), Ok("5:3:-1:-1".to_owned()));
+        assert_eq!(message_or_chunks("(5,3,-1,-1);(5,4,-1,-1)"), Ok("5:3:-1:-1".to_owned()));
         assert_eq!(message("(5,3,-1,0)"), Ok("5:3:-1:0".to_owned()));
         assert_eq!(namespace("public/default"), Ok("public/default".to_owned()));
         assert_eq!((class("demo.A"), number("0"), partitions("3")), (Ok("demo.A".to_owned()), Ok(0), Ok(3)));
@@ -81,6 +91,8 @@ mod tests {
     #[test]
     fn what_is_none_says_what_was_expected() {
         for (refused, because) in [
+            (message("5:3;5:4").err(), "expected ledger:entry"),
+            (message_or_chunks("5:3;x").err(), "expected ledger:entry"),
             (message("5").err(), "expected ledger:entry"),
             (message("-1:-1").err(), "expected ledger:entry"),
             (message("5:3:x").err(), "expected ledger:entry"),

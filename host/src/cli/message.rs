@@ -18,7 +18,7 @@ pub(super) enum Message {
         #[arg(value_parser = arguments::topic)]
         topic: String,
         /// The message, as clients print its id: ledger:entry:partition, and its number in a batch.
-        #[arg(value_name = "MESSAGE-ID", value_parser = arguments::message)]
+        #[arg(value_name = "MESSAGE-ID", value_parser = arguments::message_or_chunks)]
         message: String,
         /// The subscription.
         #[arg(long, short = 's')]
