@@ -102,8 +102,12 @@ impl ResourceLimiter for Limiter {
         desired: usize,
         own_maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
+        // That is not weir's limit, which it is not to be told of then.
+        if own_maximum.is_some_and(|most| desired > most) {
+            return Ok(false);
+        }
         let before = self.memory.used;
-        let fits = own_maximum.is_none_or(|most| desired <= most) && self.memory.grow(current, desired);
+        let fits = self.memory.grow(current, desired);
         self.cost.memory.fetch_add((self.memory.used - before) as u64, Ordering::Relaxed);
         self.refused |= !fits;
         Ok(fits)
@@ -115,7 +119,10 @@ impl ResourceLimiter for Limiter {
         desired: usize,
         own_maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let fits = own_maximum.is_none_or(|most| desired <= most) && self.tables.grow(current, desired);
+        if own_maximum.is_some_and(|most| desired > most) {
+            return Ok(false);
+        }
+        let fits = self.tables.grow(current, desired);
         self.refused |= !fits;
         Ok(fits)
     }

@@ -118,6 +118,13 @@ fn growth_is_cut() {
     );
 }
 
+#[test]
+fn a_maximum_of_its_own_is_not_told_as_ours() {
+    let grows =
+        judging("(table $t 1 2 funcref)", "(drop (table.grow $t (ref.null func) (i32.const 5))) unreachable");
+    cut("meets its own maximum", &grows, PATIENT, BrokeKind::Trap, "gave up");
+}
+
 /// A growth whose size overflows fails before the limit is asked.
 #[test]
 fn a_growth_that_fails_gives_nothing_back() {
