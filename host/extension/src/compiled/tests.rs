@@ -45,6 +45,23 @@ fn too_much_processor_time_is_told_as_that() {
     assert!(error.to_string().contains(because), "{error}");
 }
 
+/// Tests nothing by itself: it is the child of the next test.
+#[test]
+fn says_how_nice_it_is() {
+    if std::env::var_os(child::CHILD).is_some() {
+        compile(Task::Behind).unwrap_err();
+        write!(io::stdout(), "nice {}.", rustix::process::getpriority_process(None).unwrap()).unwrap();
+    }
+}
+
+#[test]
+fn a_child_that_nobody_waits_for_is_as_nice_as_can_be() {
+    let command = this_program_with("compiled::tests::says_how_nice_it_is");
+    let ended = run(&command, Task::Behind, b"", CHILD_TIMEOUT, &Ender::default()).unwrap();
+    let said = String::from_utf8_lossy(&ended.output);
+    assert!(said.contains("nice 19."), "{said}");
+}
+
 /// A compiler whose children are this program, and where it keeps what they make.
 fn compiler(winch_from: usize) -> (Compiler, Runtime, tempfile::TempDir) {
     let folder = tempfile::tempdir().unwrap();

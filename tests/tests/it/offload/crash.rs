@@ -28,6 +28,9 @@ fn killed_at_any_step_it_loses_nothing_and_leaves_nothing() {
             assert_eq!(weir.call("DELETE", &address(doomed), b"").status, 204);
         }
         until_logged(&weir, "stays at this step of an offload");
+        if step == "hidden" {
+            assert!(!files(&weir.home().data().join("ledgers")).is_empty(), "there is a file to drop");
+        }
         let count = usize::try_from(published).unwrap();
         assert_eq!(read(&weir, TOPIC, count), (0..published).collect::<Vec<_>>(), "while it stays at {step}");
 

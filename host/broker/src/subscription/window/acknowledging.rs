@@ -48,8 +48,7 @@ impl Window {
 
     fn acknowledge_up_to(&mut self, seat: u64, by: NameHash, ack: &Ack) {
         let position = ack.position;
-        let begins = (position.entry == u64::MAX)
-            .then_some(Position { ledger: position.ledger.saturating_add(1), entry: 0 });
+        let begins = (position.entry == u64::MAX).then(|| next(position));
         let behind = self.open.get(&next(position)).filter(|open| open.sent.is_some());
         let done = Named::Done(behind.map(|open| open.sent_at));
         // Of a batch that begins a ledger, and is done in part, clients name what lies before it.

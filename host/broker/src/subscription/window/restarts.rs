@@ -57,13 +57,10 @@ impl Window {
 
     /// A message waits while others go past it.
     pub(super) fn note_kept_back(&mut self) {
+        let Some(filtered) = &mut self.filtered else { return };
         // What a client names it may have from us, then.
-        self.before.has_kept_back |= self.is_filtered();
-        if self
-            .filtered
-            .as_mut()
-            .is_some_and(|filtered| !std::mem::replace(&mut filtered.has_kept_back, true))
-        {
+        self.before.has_kept_back = true;
+        if !std::mem::replace(&mut filtered.has_kept_back, true) {
             self.need_written();
         }
     }
