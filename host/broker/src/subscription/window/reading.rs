@@ -279,7 +279,8 @@ impl Window {
             }
             // The process before us may have sent it cut: to what its filters said, or to what was left.
             let is_rest = matches!(judged.want, Want::Judge(Indexes::These(_)));
-            let was_cut = is_rest || self.before.may_hold_cut(position);
+            let was_cut =
+                (is_rest && Some(position) <= self.sent_up_to) || self.before.may_hold_cut(position);
             let numbering = if was_cut { Numbering::lost() } else { Numbering::default() };
             let open = Open {
                 previous: judged.previous,
