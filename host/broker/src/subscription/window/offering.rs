@@ -71,9 +71,9 @@ impl Window {
         to_nobody
     }
 
-    /// Whether there is a consumer that was not offered it in vain.
+    /// Whether there is a consumer that could have it, and was not offered it in vain.
     fn is_for_some(&self, open: &Open) -> bool {
-        self.seats.keys().any(|id| !open.declined.contains(id))
+        self.is_shared() && self.seats.keys().any(|id| !open.declined.contains(id))
     }
 
     /// What is prepared for a consumer that cannot take it is judged again, if another one can.
