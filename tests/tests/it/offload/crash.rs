@@ -29,7 +29,7 @@ fn killed_at_any_step_it_loses_nothing_and_leaves_nothing() {
         }
         until_logged(&weir, "stays at this step of an offload");
         if step == "hidden" {
-            assert!(!files(&weir.home().data().join("ledgers")).is_empty(), "there is a file to drop");
+            assert!(!files(&weir.home().data().join("store/ledgers")).is_empty(), "there is a file to drop");
         }
         let count = usize::try_from(published).unwrap();
         assert_eq!(read(&weir, TOPIC, count), (0..published).collect::<Vec<_>>(), "while it stays at {step}");
@@ -48,7 +48,7 @@ fn killed_at_any_step_it_loses_nothing_and_leaves_nothing() {
             }
         });
         wait::until(&format!("the files of ledgers to go after {step}"), || {
-            let left = files(&weir.home().data().join("ledgers"));
+            let left = files(&weir.home().data().join("store/ledgers"));
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         });
         home = weir.kill();
