@@ -16,6 +16,9 @@ DENY_VERSION := 0.20.2
 FOR_TESTS := --features weir/fault-points
 WEIR := $(TARGET)/debug/weir
 
+# Milliseconds. A case that fails by waiting in vain does so again at each step of making it smaller.
+export PROPTEST_MAX_SHRINK_TIME ?= 60000
+
 .DEFAULT_GOAL := help
 
 .PHONY: help
