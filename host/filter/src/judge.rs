@@ -43,8 +43,8 @@ struct Asking {
     first: u32,
     /// The others wait for another turn if it takes long; else all are judged, or put off.
     in_turn: bool,
-    /// Tells the breaker that a filter broke on everything.
-    note: fn(&mut Breaker, u64, usize, &Broke, Instant) -> Option<Duration>,
+    /// They were judged before: that a filter breaks on all of them is no news.
+    is_again: bool,
 }
 
 /// The messages of a batch on their way through a chain.
@@ -79,7 +79,7 @@ impl Worker {
     /// 200 ms a filter, and gives the outcomes of as many messages as it came to, in order; of one at least. A filter that
     /// does not work is not asked any more once another version is in force.
     pub fn judge_turn(&mut self, chain: &Pinned, messages: &Messages<'_>, first: u32) -> Judgement {
-        let asking = Asking { first, in_turn: true, note: Breaker::broke };
+        let asking = Asking { first, in_turn: true, is_again: false };
         self.judge_with(chain, messages, Instant::now(), &asking)
     }
 
@@ -87,12 +87,12 @@ impl Worker {
     /// or put them off. That it breaks on all of them once more says nothing about others, so that does not
     /// make it rest; but while it is found out after a rest whether it works again, it does.
     pub fn judge_turn_again(&mut self, chain: &Pinned, messages: &Messages<'_>, first: u32) -> Judgement {
-        let asking = Asking { first, in_turn: true, note: Breaker::broke_again };
+        let asking = Asking { first, in_turn: true, is_again: true };
         self.judge_with(chain, messages, Instant::now(), &asking)
     }
 
     pub(crate) fn judge_at(&mut self, chain: &Pinned, messages: &Messages<'_>, began: Instant) -> Judgement {
-        let asking = Asking { first: 0, in_turn: false, note: Breaker::broke };
+        let asking = Asking { first: 0, in_turn: false, is_again: false };
         self.judge_with(chain, messages, began, &asking)
     }
 
@@ -147,7 +147,8 @@ impl Worker {
             let is_suspect = asking.in_turn
                 && trial.is_none()
                 && batch.policy != OnFailure::Deliver
-                && filter.only_broke() >= ENOUGH as u64;
+                && filter.only_broke() >= ENOUGH as u64
+                && (!asking.is_again || breaker.lock().has_rested(id));
             // Not locked across a call.
             let sample = if is_suspect { breaker.lock().sample(id, &batch.rows) } else { None };
             if let Some(broke) = sample.and_then(|sample| self.breaks_on_each(filter, messages, sample)) {
@@ -186,9 +187,10 @@ impl Worker {
                 Some(broke) => {
                     let n_broke = answers.iter().filter_map(Answer::broke).count();
                     let n_failed = n_asked.min(n_broke * STANDS_FOR);
+                    let note = if asking.is_again { Breaker::broke_again } else { Breaker::broke };
                     let (rest, doubts) = {
                         let mut breaker = breaker.lock();
-                        let rest = (asking.note)(&mut breaker, id, n_failed, broke, began + clock.elapsed());
+                        let rest = note(&mut breaker, id, n_failed, broke, began + clock.elapsed());
                         (rest, breaker.doubts())
                     };
                     if doubts && policy == OnFailure::Discard {

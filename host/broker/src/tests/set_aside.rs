@@ -65,6 +65,10 @@ struct World {
     /// How often each is to be delivered, and was.
     owed: BTreeMap<String, usize>,
     delivered: BTreeMap<String, usize>,
+    /// How often delivery paused, since the filter had broken on everything.
+    n_pauses: usize,
+    /// Some of what is open is read anew, and not only released.
+    has_news: bool,
 }
 
 impl World {
@@ -84,6 +88,8 @@ impl World {
             aside: BTreeSet::new(),
             owed: BTreeMap::new(),
             delivered: BTreeMap::new(),
+            n_pauses: 0,
+            has_news: false,
         }
     }
 
@@ -120,9 +126,9 @@ impl World {
             self.client = Some(Client::new(&self.topic, self.kind, 1_000_000).await);
         }
         self.judge();
-        let client = self.client.as_mut().unwrap();
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let (deadline, n_pauses) = (tokio::time::Instant::now() + PATIENCE, self.n_pauses);
         loop {
+            let client = self.client.as_mut().unwrap();
             let soon = Duration::from_millis(2);
             if let Ok(delivery) = tokio::time::timeout(soon, client.deliveries.next()).await {
                 let delivery = delivery.unwrap();
@@ -136,8 +142,19 @@ impl World {
             if stats.msg_backlog == 0 && stats.unacked_messages == 0 {
                 break;
             }
+            // By bad messages alone nobody can tell it from a bad filter. One good message must do.
+            let rests = stats.paused.as_ref().is_some_and(|it| it.reason.contains("breaks on every message"));
+            if rests && self.n_pauses == n_pauses {
+                let breaks = |name: &&String| name.starts_with("bad") || name.starts_with("sick");
+                let n_broke = self.rig.judged.0.lock().iter().filter(breaks).count();
+                assert!(self.has_news && n_broke >= 32, "it pauses without a reason: {stats:#?}");
+                self.n_pauses += 1;
+                self.publish(false, &["yes"]).await;
+                self.judge();
+            }
             assert!(tokio::time::Instant::now() < deadline, "{stats:#?}");
         }
+        self.has_news = false;
         self.check().await;
     }
 
@@ -161,6 +178,7 @@ impl World {
     }
 
     async fn step(mut self, step: Step) -> Self {
+        let is_news = matches!(step, Step::Publish { .. } | Step::Seek | Step::Restart);
         match step {
             Step::Publish { batched, messages } => self.publish(batched, &messages).await,
             Step::Settle => self.settle().await,
@@ -204,17 +222,34 @@ impl World {
                 self.topic = self.rig.topic("t").await;
             }
         }
+        self.has_news |= is_news;
         self
     }
 }
 
-async fn play(kind: SubscriptionType, steps: Vec<Step>) {
+/// Gives back how often delivery paused.
+async fn play(kind: SubscriptionType, steps: Vec<Step>) -> usize {
     let mut world = World::new(kind).await;
     for step in steps {
         world = world.step(step).await;
     }
     world = world.step(Step::Restart).await.step(Step::Settle).await;
     drop((world.client, world.topic, world.rig));
+    world.n_pauses
+}
+
+fn four_bad_ones_and_ten_times(step: Step) -> Vec<Step> {
+    [vec![Step::Publish { batched: false, messages: vec!["bad"; 4] }], vec![step; 10]].concat()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_released_and_breaks_again_pauses_nothing() {
+    assert_eq!(play(SubscriptionType::Exclusive, four_bad_ones_and_ten_times(Step::ReleaseAll)).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_for_nothing_but_bad_messages_ends_with_a_good_one() {
+    assert_eq!(play(SubscriptionType::Exclusive, four_bad_ones_and_ten_times(Step::Seek)).await, 1);
 }
 
 proptest! {

@@ -236,3 +236,15 @@ fn one_message_that_uses_up_a_turn_is_not_everything() {
     let judged = Worker::with_patience(Duration::ZERO).judge_turn(&pinned, &view, 0);
     assert!(matches!(&judged, Judgement::Judged(all) if all.len() == 1), "{judged:?}");
 }
+
+/// As after a restart, when they are all that there is: they are to come to the end of their tries.
+#[test]
+fn a_few_bad_messages_tried_again_and_again_pause_nothing() {
+    let (chain, mut worker) = (chain(&Arc::default(), Duration::ZERO), Worker::default());
+    let mut view = chain.pin().view();
+    view.append(4);
+    for _ in 0..20 {
+        let judged = worker.judge_turn_again(&chain.pin(), &view, 0);
+        assert!(matches!(judged, Judgement::Judged(_)), "{judged:?}");
+    }
+}
