@@ -137,8 +137,8 @@ $(TOOLS)/azurite/.ready:
 	touch $@
 
 # Stock Pulsar clients, each built once into a small program that tests drive: the newest Java client and an old
-# one, Go, and the Rust crate, which has a lock file of its own. The Python one is there already.
-PULSAR_CLIENTS := java-4.2.4/.ready java-2.10.6/.ready go rust
+# one, Go, and the Rust crate, which has a lock file of its own. The Python one is there already. And `pulsar-admin`.
+PULSAR_CLIENTS := java-4.2.4/.ready java-2.10.6/.ready go rust tools-4.0.8/.ready tools-5.0.1/.ready
 
 .PHONY: pulsar-clients
 pulsar-clients: python $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## the stock Pulsar clients of every language
@@ -149,6 +149,12 @@ $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsa
 	mvn -q -B -f $< -Dpulsar=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
 	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes \
 		$(if $(filter 4.2.4,$*),tests/pulsar/java/*.java,tests/pulsar/java/Client.java)
+	touch $@
+
+$(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/Tool.java
+	rm -rf $(@D)
+	mvn -q -B -f $< -Dpulsar=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
+	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/pulsar/tools/Tool.java
 	touch $@
 
 $(TARGET)/pulsar/go: $(wildcard tests/pulsar/go/*)

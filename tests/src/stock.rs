@@ -74,7 +74,7 @@ impl Client {
     #[must_use]
     pub fn start(self, service_url: &str) -> Option<Session> {
         let mut command = match self {
-            Self::Java(version) => java(version, "Client")?,
+            Self::Java(version) => java(&format!("java-{version}"), "Client")?,
             Self::Python => {
                 let mut command = Command::new(python::interpreter()?);
                 command.arg("-u").arg(crate::workspace().join("tests/python/stock.py"));
@@ -95,9 +95,20 @@ impl Client {
 /// When it cannot be started.
 #[must_use]
 pub fn admin(url: &str) -> Option<Session> {
-    let mut command = java("4.2.4", "Admin")?;
+    let mut command = java("java-4.2.4", "Admin")?;
     command.arg(url);
     Some(Session { script: Script::spawn("the admin client", command) })
+}
+
+/// The stock `pulsar-admin` of a version. A line is its arguments; the answer has what it `printed`, on one line.
+///
+/// # Panics
+/// When it cannot be started.
+#[must_use]
+pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
+    let mut command = java(&format!("tools-{version}"), "Tool")?;
+    command.arg(url);
+    Some(Session { script: Script::spawn("pulsar-admin", command) })
 }
 
 /// The stock Java client with its schemas: `tests/pulsar/java/Schemas.java` says which lines it takes.
@@ -106,7 +117,7 @@ pub fn admin(url: &str) -> Option<Session> {
 /// When it cannot be started.
 #[must_use]
 pub fn schemas(service_url: &str) -> Option<Session> {
-    let mut command = java("4.2.4", "Schemas")?;
+    let mut command = java("java-4.2.4", "Schemas")?;
     command.arg(service_url);
     Some(Session { script: Script::spawn("the client with schemas", command) })
 }
@@ -122,8 +133,8 @@ fn built(name: &str) -> Option<PathBuf> {
     crate::is_there(&path, "pulsar-clients").then_some(path)
 }
 
-fn java(version: &str, class: &str) -> Option<Command> {
-    let folder = built(&format!("java-{version}"))?;
+fn java(folder: &str, class: &str) -> Option<Command> {
+    let folder = built(folder)?;
     let mut command = Command::new("java");
     // Small and quick to start: a test runs several.
     command

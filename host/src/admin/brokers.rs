@@ -20,6 +20,7 @@ pub(super) fn routes() -> Api {
         .route("/brokers/version", get(version, "The version of weir"))
         .route("/brokers/configuration", get(no_names, "Settings that can be changed while it runs: none"))
         .route("/brokers/configuration/values", get(no_values, "Such settings that were changed: none"))
+        .route("/brokers/configuration/runtime", get(runtime, "Of Pulsar's settings, the cluster's name"))
         .route("/brokers/health", get(health, "Whether clients may come"))
         .route("/brokers/ready", get(health, "The same"))
 }
@@ -73,6 +74,11 @@ async fn no_names() -> Json<Vec<String>> {
 
 async fn no_values() -> Json<Value> {
     Json(json!({}))
+}
+
+/// `pulsar-admin clusters list` asks which one it is talking to.
+async fn runtime(State(admin): Shared) -> Json<Value> {
+    Json(json!({ "clusterName": admin.config.broker.cluster }))
 }
 
 /// Pulsar's readiness address: `ok`, or 503 with the reason that weir's own gives.

@@ -21,6 +21,7 @@ const CLUSTERS: &[&str] = &["replication_clusters", "allowed_clusters"];
 const UNSAID: &[(&str, &str)] = &[
     ("encryption_required", "false"),
     ("is_allow_auto_update_schema", "true"),
+    ("is_allow_auto_update_schema_with_replicator", "true"),
     ("schema_auto_update_compatibility_strategy", "\"Full\""),
     ("schema_validation_enforced", "false"),
     ("subscription_auth_mode", "\"None\""),

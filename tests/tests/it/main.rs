@@ -40,6 +40,7 @@ mod patterns;
 mod producers;
 mod protocol;
 mod pulls;
+mod pulsar_admin;
 mod quarantine;
 mod races;
 mod readers;

@@ -20,7 +20,7 @@ use weir_tests::weir::{Home, Weir};
 const TOPIC: &str = "persistent://public/default/old";
 
 /// Ledgers of ten entries, of which nothing is deleted, and a folder for objects.
-fn home() -> Home {
+pub(crate) fn home() -> Home {
     let home = Home::new();
     let to = format!("offload.to={}", archive(&home).display());
     keeps_everything(home).set(&to)

@@ -1,4 +1,4 @@
-//! Offloading by the stock Java admin client. Its command line, which is not run here, does the same calls: it asks
+//! Offloading by the stock Java admin client. Its command line (`pulsar_admin.rs`) does the same calls: it asks
 //! for the ledgers, finds the first that stays for a size, and has everything before that offloaded.
 
 use weir_client::{MessageId, OffloadStatus, Plan, blocking};
