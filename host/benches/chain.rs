@@ -15,7 +15,8 @@ use bytes::Bytes;
 use weir_broker::{EntryDecoder, OpenedEntry};
 use weir_extension::{CHILD, ClassName, Extensions, Limits, Options, Source, TopicName, child_main};
 use weir_filter::{
-    Binding, Bindings, Chain, FilterRef, Judgement, OnFailure, Origin, Outcome, Target, Worker,
+    Binding, Bindings, Chain, FilterRef, Judgement, Messages, OnFailure, Origin, Outcome, Rows, SharedView,
+    Target, Worker,
 };
 use weir_wire::pulsar::command::{CompressionType, KeyValue};
 use weir_wire::pulsar::entry::BatchBuilder;
@@ -131,17 +132,29 @@ fn from_entry<'a>(
     }
 }
 
-/// A worker that views an entry that is open.
-fn viewing<'a>(
-    chain: Arc<Chain>,
-    topic: &'a TopicName,
-    opened: &'a dyn OpenedEntry,
-) -> impl FnMut() -> usize + 'a {
-    let mut worker = Worker::default();
+/// An entry that is open, and its topic.
+struct Open<'a>(&'a dyn OpenedEntry, &'a TopicName);
+
+impl Rows for Open<'_> {
+    fn append_to<'a>(&'a self, messages: &mut Messages<'a>) {
+        self.0.view(self.1, messages);
+    }
+}
+
+/// A worker that views an entry for one of so many subscriptions after the other.
+fn viewing(chain: Arc<Chain>, open: Open<'_>, subscriptions: usize) -> impl FnMut() -> usize {
+    let (mut worker, mut shared, mut nth) = (Worker::default(), SharedView::new(MESSAGES), 0);
     move || {
+        nth = (nth + 1) % subscriptions;
+        if nth == 0 {
+            shared = SharedView::new(MESSAGES);
+        }
         let pinned = chain.pin();
         let mut view = worker.view(&pinned);
-        opened.view(topic, &mut view);
+        match subscriptions {
+            1 => open.append_to(&mut view),
+            _ => shared.append_to(&open, &mut view),
+        }
         worker.give_back(view);
         0
     }
@@ -221,8 +234,10 @@ fn main() -> ExitCode {
         ));
         let three = judging(of.chain(&THREE), &messages);
         alternatives.push(Alternative::new(&named("a chain of three"), MESSAGES, three));
-        let view = viewing(one.clone(), &of.topic, &*opened);
-        alternatives.push(Alternative::new(&named("view of an open entry"), MESSAGES, view));
+        for (what, subscriptions) in [("of an open entry", 1), ("shared by 2", 2), ("shared by 10", 10)] {
+            let view = viewing(one.clone(), Open(&*opened, &of.topic), subscriptions);
+            alternatives.push(Alternative::new(&named(&format!("view {what}")), MESSAGES, view));
+        }
         let entry = from_entry(one, &of.topic, &decoder, &entry);
         alternatives.push(Alternative::new(&named("from the entry on"), MESSAGES, entry));
     }

@@ -40,7 +40,7 @@ pub use extensions::{
 };
 pub use filter::{Broke, BrokeKind, Delay, MessageFilter, Verdict};
 pub use lister::{ListRequest, Mode, TopicLister, TopicSet, Topics};
-pub use message::{Cell, Field, Messages, Offer, Properties, Row};
+pub use message::{Cell, Field, Messages, Offer, Properties, Row, Rows, SharedView};
 pub use names::{Domain, NameError, NamespaceName, TopicName};
 pub use said::{
     About, Level, LogFigures, LogLine, Overtaken, aside, last_lines, last_words, lines_after, log_figures,

@@ -5,7 +5,7 @@
 //! judge, properties are copied at once into the form in which those take them (`component/columns.rs`).
 //!
 //! `wanted.rs` finds properties, `offer.rs` tells of the way to a consumer, `column.rs` holds cells, `mapping.rs` finds a
-//! filter's columns.
+//! filter's columns, `shared.rs` keeps what one subscription has found for the others.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use weir_plugin_api::native::Slot;
 mod column;
 mod mapping;
 mod offer;
+mod shared;
 mod wanted;
 
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod tests;
 pub(crate) use column::{Absent, Column, Numbers, Texts, copy};
 pub(crate) use mapping::Mapping;
 pub use offer::Offer;
+pub use shared::{Rows, SharedView};
 use wanted::Wanted;
 
 /// A field of a message that a filter may read.
@@ -410,6 +412,12 @@ impl<'a> Messages<'a> {
     /// The payload of one message, if payloads are read and it was given one.
     pub(crate) fn payload(&self, row: u32) -> Option<&Bytes> {
         self.payloads.get(row as usize)?.as_ref()
+    }
+
+    /// Whether any property of messages is wanted.
+    #[inline]
+    pub fn reads_properties(&self) -> bool {
+        !self.wanted.properties.is_empty()
     }
 
     /// Whether anything is read of messages but their properties and what an [`Offer`] has. If not, the rest need not be

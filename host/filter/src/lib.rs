@@ -38,6 +38,6 @@ pub use sql92::Sql92;
 pub use tag::TagExpression;
 pub use weir_extension::{
     Broke, BrokeKind, ClassName, Domain, Extensions, Field, Identity, Messages, NameError, NamespaceName,
-    Offer, Row, TopicName, Unavailable,
+    Offer, Row, Rows, SharedView, TopicName, Unavailable,
 };
 pub use workers::{Held, Judging, Panicked, Worker, Workers};

@@ -127,7 +127,7 @@ impl OpenedEntry for Opened {
         let Some(any) = messages().next() else { return };
         let first = view.append(messages().len());
         // What no filter reads costs nothing to offer: only then is it looked for.
-        if messages().any(|message| message.may_repeat_a_name()) {
+        if view.reads_properties() && messages().any(|message| message.may_repeat_a_name()) {
             let lists: Vec<Vec<(&str, &str)>> = messages().map(|message| last_of_each(&message)).collect();
             view.fill_properties(first, lists.iter().map(Vec::as_slice));
         } else {

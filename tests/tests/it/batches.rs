@@ -109,3 +109,38 @@ fn unbatched_messages_are_filtered_alike() {
     check(&weir, "unbatched-none", "none", false);
     check(&weir, "unbatched-lz4", "lz4", false);
 }
+
+/// Batches so large that subscriptions share their view.
+#[test]
+fn subscriptions_that_judge_the_same_batches_get_each_their_own() {
+    const TOPIC: &str = "persistent://public/default/viewed";
+    let delay = |n: usize| (!n.is_multiple_of(7)).then_some(n * 37 % 120);
+    for (form, file) in [(Form::Component, "late.wasm"), (Form::Native, "late.so")] {
+        let Some((filter, _)) = artifacts::read("late-flights", form).zip(python::interpreter()) else {
+            return;
+        };
+        let weir = Home::new().patient_with(CLASS).start();
+        weir.home().drop_file(file, &filter);
+        weir.wait_in_force(CLASS, &filter);
+        let consumers = [5, 60, 100].map(|minutes| {
+            let subscription = format!("over-{minutes}");
+            weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "withhold");
+            let late: Vec<_> =
+                (0..1000).filter(|n| delay(*n) > Some(minutes)).map(|n| n.to_string()).collect();
+            (
+                consume(&weir, TOPIC, &subscription, &["--idle", "120", "--count", &late.len().to_string()]),
+                late,
+            )
+        });
+        let mut producer =
+            python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "100"]).unwrap();
+        for n in 0..1000 {
+            let properties = delay(n).map_or(json!({}), |delay| json!({ "delay": delay.to_string() }));
+            producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());
+        }
+        assert_eq!(producer.rest().len(), 1000);
+        for (consumer, late) in consumers {
+            assert_eq!(payloads(&consumer.rest()), late, "{file}");
+        }
+    }
+}

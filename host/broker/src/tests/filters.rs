@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_extension::ClassName;
+use weir_extension::{ClassName, Field};
 use weir_filter::OnFailure;
 use weir_store::Roll;
 
@@ -137,6 +137,21 @@ async fn a_batch_is_opened_once_for_all_subscriptions_of_its_topic() {
         }
         assert_eq!((rig.open.times() - before, rig.judged.times(name)), (2, 3));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_viewed_once_for_all_subscriptions_of_its_topic() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    let (position, core) = (publish(&topic, [batch(&["yes"; 50])]).await[0], topic.core());
+    let entry = core.log.lend(core.id, position, 1, 0).unwrap().remove(0);
+    for _subscription in &[core.sharers.clone(), core.sharers.clone()] {
+        let opened = core.open(&entry).unwrap();
+        let mut view = Messages::new([Field::Property("region".into()), Field::Topic].into());
+        opened.view(&core.name, &mut view);
+        assert_eq!(view.text(49, 1), Some(core.name.as_str()));
+    }
+    assert_eq!(*rig.open.1.lock(), 1);
 }
 
 /// Nothing is accepted, so no acknowledgement has the cursor written.

@@ -91,9 +91,10 @@ pub(super) fn shown(delivery: &Delivery) -> (Vec<String>, Vec<u32>) {
     all.filter(|(index, _)| is_shown(index)).map(|(index, text)| (text, index)).unzip()
 }
 
-/// How many entries are open at one time: now, and at most so far; and how often one was opened.
+/// How many entries are open at one time: now, and at most so far; and how often one was opened. And how often
+/// properties were looked for in one.
 #[derive(Default)]
-pub(super) struct OpenNow(Mutex<(usize, usize, usize)>);
+pub(super) struct OpenNow(Mutex<(usize, usize, usize)>, pub Mutex<usize>);
 
 impl OpenNow {
     pub(super) fn most(&self) -> usize {
@@ -194,6 +195,7 @@ impl OpenedEntry for Opened {
     }
 
     fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
+        *self.open.1.lock() += usize::from(messages.reads_properties());
         for payload in &self.payloads {
             let mut row = messages.row();
             row.text(&Field::Topic, topic.as_str());

@@ -29,14 +29,25 @@ pub(crate) struct Texts {
 }
 
 /// Numbers, as little-endian i64. A missing one is 0.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Numbers {
     data: Vec<[u8; 8]>,
     absent: Absent,
 }
 
+/// A property of some messages, to which no cell is added any more: other columns take theirs from it.
+pub(super) enum Finished {
+    /// As [`Texts`], without room.
+    Texts {
+        data: Box<str>,
+        ends: Vec<[u8; 4]>,
+        absent: Absent,
+    },
+    Numbers(Numbers),
+}
+
 /// Which cells of a column are missing: a bit each, lowest first; nothing, as long as none is.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Absent {
     bits: Vec<u8>,
 }
@@ -116,6 +127,49 @@ impl<'a> Column<'a> {
             Self::Slots(slots) => slots.push(Slot::text(value)),
             Self::Texts(texts) => texts.push(value),
             Self::Numbers(numbers) => numbers.push(whole_number(value)),
+        }
+    }
+
+    /// Its cells for good; `None` if they are borrowed, or texts of more than so many bytes together.
+    pub(super) fn finished(&self, most_bytes: usize) -> Option<Finished> {
+        match self {
+            Self::Texts(texts) if texts.used <= most_bytes => {
+                let data = std::str::from_utf8(texts.data()).expect("it was copied from texts").into();
+                Some(Finished::Texts { data, ends: texts.ends.clone(), absent: texts.absent.clone() })
+            }
+            Self::Numbers(numbers) => Some(Finished::Numbers(numbers.clone())),
+            Self::Texts(_) | Self::Slots(_) => None,
+        }
+    }
+
+    /// Appends cells of the same field.
+    pub(super) fn extend_from(&mut self, cells: &'a Finished) {
+        let first = self.len();
+        match (&mut *self, cells) {
+            (Self::Slots(slots), Finished::Texts { data, ends, .. }) => {
+                let mut start = 0;
+                slots.extend(ends.iter().map(|end| {
+                    let end = u32::from_le_bytes(*end) as usize;
+                    Slot::text(&data[std::mem::replace(&mut start, end)..end])
+                }));
+            }
+            (Self::Slots(slots), Finished::Numbers(more)) => {
+                slots.extend(more.data.iter().map(|number| Slot::number(i64::from_le_bytes(*number))));
+            }
+            (Self::Texts(texts), Finished::Texts { data, ends, .. }) => {
+                let before = texts.used;
+                texts.write(data);
+                texts.ends.extend(ends.iter().map(|own| end(before + u32::from_le_bytes(*own) as usize)));
+            }
+            (Self::Numbers(numbers), Finished::Numbers(more)) => numbers.data.extend_from_slice(&more.data),
+            (Self::Texts(_) | Self::Numbers(_), _) => unreachable!("the cells of a field are of one kind"),
+        }
+        let (Finished::Texts { absent, .. } | Finished::Numbers(Numbers { absent, .. })) = cells;
+        for row in absent.rows().map(|row| first + row) {
+            match self {
+                Self::Slots(slots) => slots[row] = Slot::MISSING,
+                Self::Texts(Texts { absent, .. }) | Self::Numbers(Numbers { absent, .. }) => absent.add(row),
+            }
         }
     }
 
@@ -227,12 +281,16 @@ impl Texts {
     }
 
     fn push(&mut self, text: &str) {
+        self.write(text);
+        self.ends.push(end(self.used));
+    }
+
+    fn write(&mut self, text: &str) {
         if self.data.len() - self.used < text.len() {
             self.grow(text.len().max(LEAST));
         }
         self.data[self.used..][..text.len()].copy_from_slice(text.as_bytes());
         self.used += text.len();
-        self.ends.push(end(self.used));
     }
 
     /// Appends the texts of up to `n` items, as long as each has one of this `length`, which is N to 2 N, and there is room.
@@ -392,6 +450,11 @@ impl Absent {
     #[inline]
     pub(crate) fn any(&self) -> bool {
         !self.bits.is_empty()
+    }
+
+    /// Those that are.
+    fn rows(&self) -> impl Iterator<Item = usize> {
+        (0..self.bits.len() * 8).filter(|row| self.has(*row))
     }
 
     /// Writes the presence of so many cells as there is room for bits: 1 for those that are there.
