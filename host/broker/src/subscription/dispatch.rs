@@ -356,7 +356,7 @@ async fn round(
     let mut batch = if tasks.is_empty() || nothing_to_open {
         Batch::of(judging::pass(tasks))
     } else {
-        let whom = if replay { For::DeliveryAgain } else { For::Delivery };
+        let whom = if tasks.iter().all(|task| task.was_judged) { For::DeliveryAgain } else { For::Delivery };
         under_way.ahead =
             read_to.and_then(|last| Ahead::begin(subscription, last, max_entries, held.share()));
         match judge(subscription, whom, epoch, chain, tasks, under_way).await {

@@ -117,6 +117,18 @@ async fn a_delayed_entry_comes_in_its_time_where_consumers_share() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_filter_that_breaks_on_all_delayed_entries_pauses_them() {
+    let rig = Rig::with(1, 1000).await;
+    rig.bind("t", weir_filter::OnFailure::Withhold).await;
+    let topic = rig.topic("t").await;
+    let _client = Client::new(&topic, SubscriptionType::Shared, 1000).await;
+    let then = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 2_000;
+    publish(&topic, (0..100).map(|n| encode(b'D', then, &[format!("bad{n}")]))).await;
+    let stats = until(&topic, |stats| stats.paused.is_some() || stats.msg_backlog == 0).await;
+    assert!(stats.filter.quarantined < 32, "{stats:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_leaves_quarantine_finds_the_consumer_of_its_key() {
     let rig = Rig::with(1, 100).await;
     rig.bind("t", weir_filter::OnFailure::Withhold).await;

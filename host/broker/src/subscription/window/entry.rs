@@ -64,6 +64,8 @@ pub(crate) struct Task {
     pub want: Want,
     /// Messages that a filter broke on before, ascending: they have been named.
     pub broke_before: Vec<u32>,
+    /// Filters have had all of it before: not so what is new, or has only waited for its time.
+    pub was_judged: bool,
     pub offered: Offered,
     /// What is judged with it.
     pub rest: Rest,
@@ -85,6 +87,7 @@ impl Task {
             previous: None,
             want,
             broke_before,
+            was_judged: true,
             offered,
             rest,
             shape: None,
@@ -238,6 +241,15 @@ pub(super) struct Waiting {
     pub since: u64,
     /// Counted as a message that was withheld.
     pub was_withheld: bool,
+    /// A filter has had it.
+    pub was_judged: bool,
+}
+
+impl Waiting {
+    /// One that no filter has had.
+    pub(super) fn new(index: u32, until: Instant) -> Self {
+        Self { index, until, broke: 0, tries: 0, since: 0, was_withheld: false, was_judged: false }
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -75,7 +75,7 @@ impl Window {
     /// Opens a message of an entry that was read before.
     fn reopen(&mut self, place: MessagePlace, messages: u32, now: Instant) {
         let MessagePlace { position, index } = place;
-        let waiting = Waiting { index, until: now, broke: 0, tries: 0, since: 0, was_withheld: false };
+        let waiting = Waiting { was_judged: true, ..Waiting::new(index, now) };
         if let Some(open) = self.open.get_mut(&position) {
             let known = open.waiting.iter().any(|waiting| waiting.index == index);
             if known || open.left.contains(index) {

@@ -154,6 +154,7 @@ impl Window {
                     previous,
                     want,
                     broke_before: Vec::new(),
+                    was_judged: false,
                     offered,
                     rest: Rest::None,
                     shape: None,
@@ -188,6 +189,7 @@ impl Window {
             let broken = open.waiting.iter().filter(|waiting| waiting.broke > 0);
             let mut broke_before: Vec<u32> = broken.map(|waiting| waiting.index).collect();
             broke_before.sort_unstable();
+            let was_judged = open.waiting.iter().all(|waiting| waiting.was_judged);
             let again = match open.left.is_empty() {
                 true => Some(open.due(now)),
                 false if each_time => {
@@ -221,6 +223,7 @@ impl Window {
                 previous,
                 want,
                 broke_before,
+                was_judged,
                 offered,
                 rest,
                 shape,
@@ -535,31 +538,30 @@ fn line_up(waiting: &mut [Waiting]) {
 impl Limits {
     fn wait(&self, index: u32, wait: &Wait, before: Option<&Waiting>, now: Instant, wall: u64) -> Waiting {
         if let Wait::Unasked(delay) = wait {
-            let new = Waiting { index, until: now, broke: 0, tries: 0, since: 0, was_withheld: false };
-            return Waiting { until: now + *delay, ..before.copied().unwrap_or(new) };
+            return Waiting { until: now + *delay, ..before.copied().unwrap_or(Waiting::new(index, now)) };
         }
         let before = before.filter(|before| before.since > 0);
         let (broke, tries, since) =
             before.map_or((0, 0, wall), |before| (before.broke, before.tries, before.since));
+        let judged = Waiting { since, was_judged: true, ..Waiting::new(index, now) };
         match wait {
             Wait::Early(delay) | Wait::Unasked(delay) => {
-                let until = now + *delay.min(&MAX_RESCHEDULE);
-                Waiting { index, until, broke: 0, tries: 0, since: 0, was_withheld: false }
+                Waiting::new(index, now + *delay.min(&MAX_RESCHEDULE))
             }
             Wait::Reschedule(delay, _) => {
                 let tries = tries + u32::from(before.is_some());
                 // What is judged again at once would come before all that is new, for ever.
                 let until = now + self.pause(tries).max(*delay.min(&MAX_RESCHEDULE));
-                Waiting { index, until, broke: 0, tries, since, was_withheld: false }
+                Waiting { until, tries, ..judged }
             }
-            Wait::Behind => Waiting { index, until: now, broke: 0, tries: 0, since, was_withheld: false },
+            Wait::Behind => judged,
             Wait::Aside(_) => {
                 let until = now + self.withhold_longest_pause;
-                Waiting { index, until, broke: broke + 1, tries: u32::MAX, since, was_withheld: true }
+                Waiting { until, broke: broke + 1, tries: u32::MAX, was_withheld: true, ..judged }
             }
             Wait::Withhold(cause) => {
                 let (until, tries) = (now + self.pause(broke), tries + u32::from(cause.is_a_try()));
-                Waiting { index, until, broke: broke + 1, tries, since, was_withheld: true }
+                Waiting { until, broke: broke + 1, tries, was_withheld: true, ..judged }
             }
         }
     }
