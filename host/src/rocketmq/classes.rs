@@ -7,7 +7,7 @@ use weir_broker::queues::{QueueEntry, check_group_name, check_topic_name};
 use weir_extension::ClassName;
 use weir_filter::{Paused, Worker};
 use weir_gateway::rocketmq::classes::{awaited, register, remark, upload_of};
-use weir_gateway::rocketmq::judging::Fate;
+use weir_gateway::rocketmq::judging::{Fate, as_witness};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, RegisterFilterClass};
 
@@ -72,6 +72,13 @@ impl Peer {
             let entries = blocking(read).await?;
             if entries.is_empty() {
                 break;
+            }
+            if chain.wants_witness() {
+                let queue = pull.queue.clone();
+                let newest =
+                    blocking(move || queue.read(queue.end().saturating_sub(1), 1, MAX_JUDGED_BYTES)).await?;
+                // Whatever keeps the filter from being asked does so below, too.
+                let _ = service.judged(as_witness, chain.clone(), &pull.topic, newest).await;
             }
             let judged = service.judged(Worker::judge_turn, chain.clone(), &pull.topic, entries).await?;
             let (entries, fates) = match judged {

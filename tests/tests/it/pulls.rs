@@ -65,9 +65,9 @@ fn small() -> Home {
     Home::new().set("plugins.max-artifact-size=8MiB").set("rocketmq.default-queues=1")
 }
 
-/// Sends messages at once, of which each has its body as the property `n`.
+/// Sends messages at once, of which each has its body as the properties `n` and `do`.
 fn send(broker: &Weir, numbers: &[&str]) {
-    let record = |n: &&str| record(n.as_bytes(), &format!("n\u{1}{n}\u{2}"));
+    let record = |n: &&str| record(n.as_bytes(), &format!("n\u{1}{n}\u{2}do\u{1}{n}\u{2}"));
     let mut fields = sending("T", "a", "0");
     fields["m"] = json!("true");
     let batch: Vec<u8> = numbers.iter().flat_map(record).collect();
@@ -217,5 +217,26 @@ fn a_pull_tells_how_far_a_slow_filter_has_come() {
         let told = connection.ask(PULL, &pull(at), b"");
         assert!(told.code == 20 && told.number("nextBeginOffset") > at, "{told:?}");
         at = told.number("nextBeginOffset");
+    }
+}
+
+/// So many in a row that the filter is left alone, and more than are judged at once.
+#[test]
+fn a_run_of_bad_messages_does_not_hold_up_its_queue_for_ever() {
+    const CLASS: &str = "demo.Misbehaving";
+    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    for (setting, mut next) in [(Setting::alone(), 0), (Setting::fronted(), 1)] {
+        send(&setting.broker, &["error"; 80]);
+        send(&setting.broker, &["accept"]);
+        let _ = setting.filters().register(CLASS, &filter).ok();
+        let binding = json!({ "group": "T@G", "filters": [{ "class": CLASS }] });
+        let _ = setting.filters().put("/weir/v1/bindings", &binding).ok();
+        let mut consumer = Remoting::connect(setting.door);
+        let first = until("what lies behind them", || {
+            let pulled = consumer.ask(PULL, &pull(next), b"");
+            next = pulled.number("nextBeginOffset");
+            if pulled.code == 0 { Ok(bodies(&pulled)) } else { Err(format!("{pulled:?}")) }
+        });
+        assert_eq!(first, ["accept"]);
     }
 }

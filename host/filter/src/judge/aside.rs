@@ -1,18 +1,31 @@
 //! Judging messages for people who ask what a chain would say: nothing is delivered, acknowledged or counted, and no
 //! filter is left alone for what it does here.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use weir_extension::{Messages, aside};
 
 use super::{Answer, Batch};
 use crate::binding::OnFailure;
-use crate::chain::{Called, Failure, Judgement, Paused, Pinned};
+use crate::chain::{Called, Chain, Failure, Judgement, Paused, Pinned};
 use crate::shadow::Rehearsal;
 use crate::workers::Worker;
 
 /// How long the messages of a batch that broke are judged one by one.
 const ONE_BY_ONE: Duration = Duration::from_secs(2);
+
+impl Chain {
+    /// Whether a filter that broke on everything is at the end of its rest: the time to [hear a witness](Worker::hear_witness).
+    pub fn wants_witness(self: &Arc<Self>) -> bool {
+        let Some(chain) = self.pin_if_known() else { return false };
+        chain.filters().any(|(called, breaker)| {
+            let Ok(Called { filter, .. }) = called else { return false };
+            let Some(known) = breaker.failures(filter.id()) else { return false };
+            known.has_rested(filter.id()) && known.resting(filter.id(), Instant::now()).is_none()
+        })
+    }
+}
 
 impl Worker {
     /// Runs `work` with a worker that judges for people who ask, on instances of its own. For a thread of its own: it

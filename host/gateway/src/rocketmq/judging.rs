@@ -29,6 +29,12 @@ pub enum Fate {
 /// thread.
 pub type Ask = fn(&mut Worker, &Pinned, &Messages<'_>, u32) -> Judgement;
 
+/// An [`Ask`] that decides nothing: see [`Worker::hear_witness`].
+pub fn as_witness(worker: &mut Worker, chain: &Pinned, messages: &Messages<'_>, _first: u32) -> Judgement {
+    worker.hear_witness(chain, messages);
+    Judgement::Judged(Vec::new())
+}
+
 /// Stored messages that are to be judged.
 pub struct Batch<M> {
     /// The topic that they were sent to.

@@ -23,7 +23,7 @@ use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
 use super::classes::awaited;
 use super::doors::Door;
-use super::judging::{Batch, Fate, judge};
+use super::judging::{Batch, Fate, as_witness, judge};
 use super::later::Subscriber;
 use super::relay::{Relay, refused};
 use super::remote::Response;
@@ -203,13 +203,20 @@ impl Relay {
             Ok(fetched) => fetched,
             Err(answer) => return Looked::Done(answer),
         };
-        let batch = Batch {
+        let batch = |messages| Batch {
             topic: pull.header.topic.clone(),
-            messages: fetched.messages,
+            messages,
             bytes: |message: &Bytes| message,
             largest_unpacked: self.gateway.options.limits.largest_unpacked,
         };
-        let judged = judge(&self.gateway.workers, Worker::judge_turn, Arc::clone(&chain), batch).await;
+        let workers = &self.gateway.workers;
+        if chain.wants_witness()
+            && let Some(newest) = self.newest(pull).await
+        {
+            // Whatever keeps the filter from being asked does so below, too.
+            let _ = judge(workers, as_witness, Arc::clone(&chain), batch(newest)).await;
+        }
+        let judged = judge(workers, Worker::judge_turn, Arc::clone(&chain), batch(fetched.messages)).await;
         let (messages, fates) = match judged {
             Ok(Ok(judged)) => judged,
             Ok(Err(paused)) => return Looked::HeldUp(paused.retry_after),
@@ -235,6 +242,15 @@ impl Relay {
             pull.gathering = self.gathering.try_acquire().ok();
         }
         if pull.is_over() { Looked::Done(self.found(pull)) } else { Looked::GoOn }
+    }
+
+    /// The last message of the queue, and what has come since; `None` if the broker does not send it: the next try does without.
+    async fn newest(&self, pull: &Pull<'_>) -> Option<Vec<Bytes>> {
+        let mut request = pull.of_ours(Duration::ZERO);
+        request.opaque = self.remote.own_number();
+        request.fields.set(PullMessage::QUEUE_OFFSET, pull.ends.1 - 1);
+        let response = self.remote.send(&request, false).await.ok()?.response(PATIENCE).await.ok()?;
+        cut(response.frame.body).ok()
     }
 
     /// Has the broker send what comes next, of a queue of which so many messages are thought to be enough. The error is the
