@@ -136,11 +136,14 @@ impl Peer {
         Ok(Checked { topic, queue_id, told: queue_id, entries, bytes })
     }
 
-    /// The topic, made like the default one if it is not there.
+    /// The topic, made like the default one if it is not there. That of retries is always made, with one queue, as by RocketMQ.
     async fn topic_for(&self, header: &SendMessage) -> Result<Arc<QueueTopic>, Refused> {
         let queues = &self.service.queues;
         if let Some(topic) = queues.topic(&header.topic) {
             return Ok(topic);
+        }
+        if header.topic.starts_with(RETRY) {
+            return Ok(queues.create(&header.topic, 1).await?);
         }
         if !self.service.auto_create_topics || header.default_topic != DEFAULT_TOPIC {
             return Err(Refused::no_topic(&header.topic));
