@@ -307,7 +307,8 @@ impl World {
             sent_before,
             again,
             more,
-            up_to: None,
+            // Its client outlives the restart.
+            up_to: self.up_to,
             arrived: Vec::new(),
         }
     }
@@ -363,6 +364,24 @@ async fn play(kind: SubscriptionType, filtered: bool, steps: Vec<Step>) {
             }
         };
     }
+    world.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_passed_over_before_a_restart_is_owed_after_it() {
+    let mut world = World::new(SubscriptionType::Exclusive, true).await;
+    world.publish(false, &["sick", "yes"], true).await;
+    let first = world.client.next().await;
+    world.received(&first);
+    world.acknowledge_up_to(0).await;
+    let mut world = world.restart().await;
+    // What is left, and then a new one.
+    for new in [&[][..], &["yes"]] {
+        world.publish(false, new, true).await;
+        let delivery = world.client.next().await;
+        world.received(&delivery);
+    }
+    world.acknowledge_up_to(1).await;
     world.finish().await;
 }
 

@@ -72,6 +72,8 @@ impl Window {
                 Some((name, up_to)) if *name == seat.who.name => *up_to = before_of(ack),
                 other => *other = Some((seat.who.name.clone(), before_of(ack))),
             }
+            // The cursor holds it then, also if nothing else has come of it.
+            self.version += u64::from(self.filtered.as_ref().is_some_and(|filtered| filtered.has_kept_back));
         }
         if named == Named::SentBefore && Some(position) > self.frontier {
             self.early_up_to = self.early_up_to.max(Some(before_of(ack)));
