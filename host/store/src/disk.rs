@@ -136,6 +136,11 @@ impl Engine {
         self.db.snapshot()
     }
 
+    /// One that holds nothing.
+    pub(crate) fn batch(&self) -> OwnedWriteBatch {
+        self.db.batch()
+    }
+
     /// A counter's value; 0 before it was written.
     pub(crate) fn counter(&self, name: &str) -> Result<u64, StoreError> {
         let Some(value) = self.counters.get(name)? else { return Ok(0) };
@@ -341,7 +346,7 @@ impl Disk {
             let Some(engine) = state.engine.as_ref().filter(|_| !state.failed) else {
                 return Err(self.refusal());
             };
-            let mut batch = engine.db.batch();
+            let mut batch = engine.batch();
             let (filled, pieces) = fill(engine, &mut batch)?;
             self.write(engine, batch, &pieces, durability)
                 .inspect_err(|_| self.files.refuse(&pieces))
@@ -367,7 +372,7 @@ impl Disk {
         let result = {
             let state = self.state.read();
             let Some(engine) = &state.engine else { return Err(self.refusal()) };
-            let mut batch = engine.db.batch();
+            let mut batch = engine.batch();
             // Also while writes fail: a full disk has room for what it took.
             let synced = self.files.sync(engine, &mut batch);
             if state.failed {
@@ -435,7 +440,7 @@ impl Disk {
     /// Makes the engine agree with the files of ledgers, at the start. Gives back a sentence for each cut.
     pub(crate) fn recover_files(&self) -> Result<Vec<String>, StoreError> {
         self.read(|engine| {
-            let mut batch = engine.db.batch();
+            let mut batch = engine.batch();
             let cuts = self.files.recover(engine, &mut batch)?;
             if !batch.is_empty() {
                 engine.sync_with(batch)?;
@@ -565,7 +570,7 @@ impl Disk {
             tracing::warn!(folder = %self.folder.display(), "{sentence}");
         }
         let engine = state.engine.insert(Engine::open(&self.folder, state.ever)?);
-        let mut batch = engine.db.batch();
+        let mut batch = engine.batch();
         for cut in self.files.recover(engine, &mut batch)? {
             if let Cut::Lost(..) = cut {
                 // Whoever uses the store remembers them, and would pass over those that come in their place.

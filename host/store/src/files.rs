@@ -37,8 +37,8 @@ use crate::layout::{Body, Extent, FILED_RUN_BYTES, Run};
 use crate::store::StoreError;
 
 pub(crate) use recovery::Cut;
-pub(crate) use writing::Piece;
 use writing::Unsynced;
+pub(crate) use writing::{Piece, WORTH_A_WRITE};
 
 /// Runs that were read lately are kept up to so many bytes: who takes a few entries at a time comes back to the same run, and
 /// subscriptions that keep up follow each other closely. The system keeps the rest.

@@ -8,6 +8,7 @@
 //! Folders made before there were rows get them when somebody asks (`rows`). What is deleted is first marked,
 //! then removed (`trim`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::entries::Counts;
@@ -84,10 +85,10 @@ pub enum Roll {
 }
 
 /// Tells the time, in milliseconds since 1970.
-pub(crate) type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
+pub(crate) type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 pub(crate) fn system_clock() -> Clock {
-    Box::new(|| {
+    Arc::new(|| {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         // A clock before 1970 is no clock; ages are then nothing.
         since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

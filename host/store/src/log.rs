@@ -1,6 +1,5 @@
 //! [`EntryLog`] on the engine: appends go to the writer's queue, reads go to the engine at once.
 
-use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
@@ -18,7 +17,7 @@ use crate::offload::tiers::{self, Tiers};
 use crate::offload::{Batch, Objects};
 use crate::store::{Options, StoreError};
 use crate::traffic::Traffic;
-use crate::writer::{Append, Deleted, Queue, Syncer, Writer};
+use crate::writer::{Append, Bulk, Deleted, Placing, Queue, Syncer, Tails, Writer};
 
 /// The engine's limit for a value, less our header.
 const MAX_ENTRY_BYTES: usize = u32::MAX as usize - HEADER_BYTES;
@@ -56,17 +55,21 @@ impl Log {
         let waiting = queue.clone();
         disk.on_failure(move || waiting.look_again());
         let synced = disk.clone();
-        let writer = Writer {
-            syncer: Syncer::start(move || synced.sync())?,
-            disk: disk.clone(),
-            queue: queue.clone(),
+        let placing = Placing {
             deleted: deleted.clone(),
-            floors: floors.clone(),
-            tiers: tiers.clone(),
             max_entries_per_ledger: options.max_entries_per_ledger.max(1),
             rolling: rolling.clone(),
             clock,
-            tails: HashMap::new(),
+        };
+        let writer = Writer {
+            bulk: Bulk::start(disk.clone(), queue.clone(), placing.clone())?,
+            syncer: Syncer::start(move || synced.sync())?,
+            disk: disk.clone(),
+            queue: queue.clone(),
+            floors: floors.clone(),
+            tiers: tiers.clone(),
+            placing,
+            tails: Tails::new(),
         };
         let writer = thread::Builder::new().name("weir-store".to_owned()).spawn(|| writer.run())?;
         let (objects, new_topic) = (OnceLock::new(), Mutex::new(()));

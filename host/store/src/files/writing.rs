@@ -18,7 +18,7 @@ use crate::layout::{self, FILED_RUN_BYTES, Marks, NewRun, RUN_BYTES, Written};
 use crate::store::StoreError;
 
 /// From so many bytes on a file is the faster place, as long as it costs no further sync …
-pub(super) const WORTH_A_WRITE: usize = 16 << 10;
+pub(crate) const WORTH_A_WRITE: usize = 16 << 10;
 /// … and from so many if it does.
 pub(super) const WORTH_A_SYNC: usize = 1 << 20;
 

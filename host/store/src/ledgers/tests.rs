@@ -58,7 +58,7 @@ impl Rig {
         self.store = None;
         let now = self.now.clone();
         let options = Options { max_entries_per_ledger: self.max_entries, ..Options::default() };
-        let clock = Box::new(move || now.load(Ordering::SeqCst));
+        let clock = Arc::new(move || now.load(Ordering::SeqCst));
         let (store, recovered) = Store::open_at(self.folder.path(), &options, faults, clock).unwrap();
         assert_eq!(recovered.repaired, Vec::<String>::new());
         store.set_rolling(self.rolling);

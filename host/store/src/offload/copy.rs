@@ -405,10 +405,11 @@ impl crate::writer::Writer {
             (Some(row), Some(attempt)) => row.attempt == attempt && row.local == Local::Kept,
             _ => false,
         };
-        if floor > ledger || self.deleted.read().contains(&topic) || !is_as_it_was {
+        if floor > ledger || self.placing.deleted.read().contains(&topic) || !is_as_it_was {
             return Ok(None);
         }
-        let row = ObjectRow { attempt, object_bytes, offloaded_at: (self.clock)(), local: Local::Kept };
+        let row =
+            ObjectRow { attempt, object_bytes, offloaded_at: (self.placing.clock)(), local: Local::Kept };
         // Before: a read that comes in between finds nothing, and reads from disk.
         self.tiers.offloaded(topic, ledger);
         self.disk.commit(Durability::Machine, |engine, batch| {

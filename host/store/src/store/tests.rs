@@ -19,6 +19,7 @@ use crate::entries::{Counts, Position, Search, Series, StoredEntry, TopicId};
 use crate::records::CursorState;
 use crate::writer::{MAX_HELD_BYTES, MAX_HELD_ENTRIES};
 
+mod bulk;
 mod deletion;
 mod entries;
 mod failing;

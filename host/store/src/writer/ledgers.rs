@@ -1,6 +1,7 @@
 //! What happens to ledgers between two groups of entries: on the writer's thread, so that no entry comes between.
 
-use super::{NEXT_LEDGER, Writer, close};
+use super::Writer;
+use super::placing::{NEXT_LEDGER, begin, close};
 use crate::disk::Durability;
 use crate::entries::TopicId;
 use crate::ledgers::Roll;
@@ -11,16 +12,16 @@ use crate::store::StoreError;
 impl Writer {
     /// Notes the ledgers of which there is no row.
     pub(crate) fn adopt(&mut self, topic: TopicId) -> Result<(), StoreError> {
-        let now = (self.clock)();
+        let now = (self.placing.clock)();
         self.disk.commit(Durability::Machine, |engine, batch| View::new(engine, topic).adopt(batch, now))
     }
 
     /// Closes the open ledger, if it has an entry, and begins the next. Gives back whether it did.
     pub(crate) fn roll(&mut self, topic: TopicId, when: Roll) -> Result<bool, StoreError> {
-        if self.deleted.read().contains(&topic) {
+        if self.placing.deleted.read().contains(&topic) {
             return Ok(false);
         }
-        let (rolling, now) = (*self.rolling.read(), (self.clock)());
+        let (rolling, now) = (*self.placing.rolling.read(), (self.placing.clock)());
         let open = match self.tails.get(&topic) {
             Some(tail) => Some((tail.holds(), tail.row.created_at)),
             None => {
@@ -31,7 +32,7 @@ impl Writer {
             }
         };
         let Some((holds, created_at)) = open.filter(|(holds, _)| holds.entries > 0) else { return Ok(false) };
-        let due = rolling.is_full(holds, self.max_entries_per_ledger, now.saturating_sub(created_at));
+        let due = rolling.is_full(holds, self.placing.max_entries_per_ledger, now.saturating_sub(created_at));
         if when == Roll::IfDue && !due {
             return Ok(false);
         }
@@ -39,7 +40,7 @@ impl Writer {
             let mut pieces = Vec::new();
             let taken = close(engine, batch, topic, now, &mut pieces)?;
             let mut next_ledger = engine.counter(NEXT_LEDGER)?;
-            let tail = self.begin(engine, batch, topic, &mut next_ledger, now, taken);
+            let tail = begin(engine, batch, topic, &mut next_ledger, now, taken);
             batch.insert(&engine.counters, NEXT_LEDGER, next_ledger.to_be_bytes());
             Ok((tail, pieces))
         });
@@ -54,7 +55,7 @@ impl Writer {
     /// Hides the ledgers in front of `first_kept`, but not the open one. Gives back the floor as it is now.
     pub(crate) fn raise_floor(&mut self, topic: TopicId, first_kept: u64) -> Result<Floor, StoreError> {
         let floor = self.floors.read().get(&topic).copied().unwrap_or_default();
-        if self.deleted.read().contains(&topic) {
+        if self.placing.deleted.read().contains(&topic) {
             return Ok(Floor { pending: false, ..floor });
         }
         let current = match self.tails.get(&topic) {
@@ -75,7 +76,7 @@ impl Writer {
     pub(crate) fn cleared_below(&mut self, topic: TopicId, floor: u64) -> Result<(), StoreError> {
         let now = self.floors.read().get(&topic).copied().unwrap_or_default();
         // It may have been raised since, or the topic deleted.
-        if now.ledger == floor && !self.deleted.read().contains(&topic) {
+        if now.ledger == floor && !self.placing.deleted.read().contains(&topic) {
             let cleared = Floor { pending: false, ..now };
             self.disk.put_floor(topic, cleared)?;
             self.floors.write().insert(topic, cleared);

@@ -1,6 +1,7 @@
 //! What waits for the writing thread, in groups.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Writer;
+use super::bulk::Returned;
 use crate::disk::Durability;
 use crate::entries::{Appended, Series, TopicId};
 use crate::health::Health;
@@ -55,6 +57,8 @@ pub(super) enum Work {
         /// When what was committed before has to be synced; this group may do that.
         sync_at: Option<Instant>,
     },
+    /// What was written beside. Its topic is held until [`Queue::let_on`].
+    Returned(Returned),
     Run(Task),
     Sync,
     /// To open the engine anew after a failure, whether or not anybody writes.
@@ -67,6 +71,9 @@ struct Waiting {
     /// Whether each group is synced before it is answered.
     sync_appends: bool,
     jobs: VecDeque<Job>,
+    /// The topic of which a group is written beside, and what has come for it since.
+    held: Option<(TopicId, Vec<Append>)>,
+    returned: Option<Returned>,
     /// Entries waiting or under way, and their bytes.
     entries: usize,
     bytes: usize,
@@ -119,6 +126,9 @@ impl Queue {
         } else {
             waiting.bytes = bytes;
             waiting.entries += 1;
+            if let Some((_, held)) = waiting.held.as_mut().filter(|(topic, _)| *topic == append.topic) {
+                return held.push(append);
+            }
             waiting.jobs.push_back(Job::Append(append));
             let is_enough = waiting.jobs.len() >= waiting.wanted;
             drop(waiting);
@@ -163,14 +173,19 @@ impl Queue {
     pub(super) fn next(&self) -> Work {
         let mut waiting = self.waiting.lock();
         loop {
-            let is_over = waiting.closing && waiting.jobs.is_empty();
+            if let Some(returned) = waiting.returned.take() {
+                return Work::Returned(returned);
+            }
+            let is_over = waiting.closing && waiting.jobs.is_empty() && waiting.held.is_none();
             if waiting.sync_at.take_if(|at| is_over || *at <= Instant::now()).is_some() {
                 return Work::Sync;
             }
             if let Some(Job::Append(_)) = waiting.jobs.front() {
                 self.gather(&mut waiting);
             }
-            match waiting.jobs.pop_front() {
+            // A task finds no group under way.
+            let may_run = waiting.held.is_none();
+            match waiting.jobs.pop_front_if(|job| may_run || matches!(job, Job::Append(_))) {
                 Some(Job::Run(task)) => {
                     waiting.tasks -= 1;
                     return Work::Run(task);
@@ -178,7 +193,7 @@ impl Queue {
                 Some(Job::Append(first)) => return waiting.group(first),
                 None => {}
             }
-            if waiting.closing {
+            if is_over {
                 return Work::Stop;
             }
             let retry_at = self.health.retry_at();
@@ -208,18 +223,49 @@ impl Queue {
         waiting.wanted = 0;
     }
 
-    /// A group is done with, after a sync that took so long, if it had one.
-    pub(super) fn written(&self, entries: usize, bytes: usize, sync: Option<Duration>) {
+    /// Holds what comes for a topic, unless another one is held or a task waits. Gives back whether it does.
+    pub(super) fn hold(&self, topic: TopicId) -> bool {
+        let mut waiting = self.waiting.lock();
+        if waiting.held.is_some() || waiting.tasks > 0 {
+            return false;
+        }
+        let mut held = Vec::new();
+        for job in mem::take(&mut waiting.jobs) {
+            match job {
+                Job::Append(append) if append.topic == topic => held.push(append),
+                other => waiting.jobs.push_back(other),
+            }
+        }
+        waiting.held = Some((topic, held));
+        true
+    }
+
+    /// Has the writer settle what was written beside.
+    pub(super) fn hand_back(&self, returned: Returned) {
+        self.waiting.lock().returned = Some(returned);
+        self.changed.notify_one();
+    }
+
+    /// What was held comes next.
+    pub(super) fn let_on(&self) {
+        let mut waiting = self.waiting.lock();
+        for append in waiting.held.take().into_iter().flat_map(|(_, held)| held).rev() {
+            waiting.jobs.push_front(Job::Append(append));
+        }
+    }
+
+    /// So many are about to be answered, after a sync that took so long, if they had one.
+    pub(super) fn expect_again(&self, entries: usize, sync: Option<Duration>) {
+        let mut waiting = self.waiting.lock();
+        let worth = sync.map_or(UNSYNCED_GATHER, |sync| (sync / GATHER_PART).min(LONGEST_GATHER));
+        waiting.expected = ((entries + waiting.jobs.len()).min(GROUP_ENTRIES), worth);
+    }
+
+    /// The room of a group that is done with.
+    pub(super) fn give_back(&self, entries: usize, bytes: usize) {
         let mut waiting = self.waiting.lock();
         waiting.entries -= entries;
         waiting.bytes -= bytes;
-        let worth = sync.map_or(UNSYNCED_GATHER, |sync| (sync / GATHER_PART).min(LONGEST_GATHER));
-        waiting.expected = ((entries + waiting.jobs.len()).min(GROUP_ENTRIES), worth);
-        drop(waiting);
-        // Who need not wait for the disk is not held up by others.
-        if sync.is_some() {
-            self.traffic.appended(bytes);
-        }
     }
 }
 
