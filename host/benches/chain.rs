@@ -8,7 +8,7 @@
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Barrier};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -39,6 +39,9 @@ const WORKERS_BAR: f64 = 1.9;
 /// Turns of one worker and of two, and how long each is.
 const WORKERS_TURNS: usize = 61;
 const WORKERS_TURN: Duration = Duration::from_millis(40);
+
+/// Before a turn: the system begins two threads on one processor, and takes some milliseconds to move one.
+const WORKERS_SETTLE: Duration = Duration::from_millis(30);
 
 /// Of each message.
 const PAYLOAD: usize = 1024;
@@ -177,19 +180,20 @@ fn entry_of(messages: &[Message<'_>]) -> Bytes {
     batch.finish(metadata, CompressionType::None).expect("an entry without a codec")
 }
 
-/// Batches a second of so many threads at once; `worker` makes what the `nth` of them does with each.
-fn rate<W: FnMut() -> usize>(threads: usize, worker: &(impl Fn(usize) -> W + Sync)) -> f64 {
-    let ready = Barrier::new(threads);
+/// Makes what the `nth` of some threads does with each batch.
+type Work<'a> = Box<dyn Fn(usize) -> Box<dyn FnMut() -> usize + 'a> + Sync + 'a>;
+
+/// Batches a second of so many threads at once.
+fn rate(threads: usize, worker: &Work<'_>) -> f64 {
+    let begins = Instant::now() + WORKERS_SETTLE;
     let work = |nth| {
         let mut judge = worker(nth);
-        judge();
-        ready.wait();
-        let (begun, mut batches) = (Instant::now(), 0);
-        while begun.elapsed() < WORKERS_TURN {
-            black_box(judge());
-            batches += 1;
-        }
-        f64::from(batches) / begun.elapsed().as_secs_f64()
+        let mut batches_until = |end| {
+            let batches = std::iter::from_fn(|| (Instant::now() < end).then(|| black_box(judge())));
+            batches.count() as f64
+        };
+        batches_until(begins);
+        batches_until(begins + WORKERS_TURN) / WORKERS_TURN.as_secs_f64()
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|nth| scope.spawn(move || work(nth))).collect();
@@ -197,9 +201,15 @@ fn rate<W: FnMut() -> usize>(threads: usize, worker: &(impl Fn(usize) -> W + Syn
     })
 }
 
-/// How many times as much two threads do as one.
-fn scaling<W: FnMut() -> usize>(worker: impl Fn(usize) -> W + Sync) -> f64 {
-    median((0..WORKERS_TURNS).map(|_| rate(2, &worker) / rate(1, &worker)).collect())
+/// How many times as much two threads do as one, for each kind of work; turn by turn.
+fn scaling(rows: &[(String, Work<'_>)]) -> Vec<f64> {
+    let mut ratios = vec![Vec::new(); rows.len()];
+    for _ in 0..WORKERS_TURNS {
+        for ((_, worker), ratios) in rows.iter().zip(&mut ratios) {
+            ratios.push(rate(2, worker) / rate(1, worker));
+        }
+    }
+    ratios.into_iter().map(median).collect()
 }
 
 #[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
@@ -244,16 +254,24 @@ fn main() -> ExitCode {
     let mut held = compare(alternatives);
 
     println!("messages a second of two workers, as many times as of one; median of {WORKERS_TURNS} turns\n");
-    println!("{:<34}{:>23.2}x", "direct call", scaling(|_| baseline(&messages).run));
+    let messages = &messages;
+    let mut rows: Vec<(String, Work<'_>)> =
+        vec![("direct call".into(), Box::new(|_| baseline(messages).run))];
     for (form, of) in &forms {
         // Two subscriptions with one filter: each is judged by one worker at a time. Pulls of a RocketMQ group are not.
-        let chains = [(); 2].map(|()| of.chain(&THREE[..1]));
         for (whose, n_chains) in [("two subscriptions", 2), ("one group", 1)] {
-            let ratio = scaling(|nth| judging(Arc::clone(&chains[nth % n_chains]), &messages));
-            held &= ratio >= WORKERS_BAR;
-            let verdict = if ratio >= WORKERS_BAR { "held" } else { "NOT HELD" };
-            println!("{:<34}{ratio:>23.2}x  at least {WORKERS_BAR}x {verdict}", format!("{form}, {whose}"));
+            let chains = [(); 2].map(|()| of.chain(&THREE[..1]));
+            let work: Work<'_> =
+                Box::new(move |nth| Box::new(judging(Arc::clone(&chains[nth % n_chains]), messages)));
+            rows.push((format!("{form}, {whose}"), work));
         }
+    }
+    let ratios = scaling(&rows);
+    println!("{:<34}{:>23.2}x", rows[0].0, ratios[0]);
+    for ((name, _), ratio) in rows.iter().zip(ratios).skip(1) {
+        held &= ratio >= WORKERS_BAR;
+        let verdict = if ratio >= WORKERS_BAR { "held" } else { "NOT HELD" };
+        println!("{name:<34}{ratio:>23.2}x  at least {WORKERS_BAR}x {verdict}");
     }
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -31,6 +31,9 @@ const MAX_CALLS_AWAY: u64 = 4;
 ///
 /// It finds its extensions again when the table of extensions changes, and remembers which of them have
 /// been breaking on everything.
+// Each batch counts a reference to it and to its `Resolved`: those counts have lines of memory of their own, or threads that
+// judge would take from each other what they only read.
+#[repr(align(128))]
 pub struct Chain {
     binding: Arc<Binding>,
     /// Where the table of bindings has it, if it is from there.
@@ -58,6 +61,7 @@ pub struct Chain {
 }
 
 /// The filters that were in force at one moment.
+#[repr(align(128))]
 struct Resolved {
     generation: u64,
     filters: Vec<Result<Called, Unavailable>>,
