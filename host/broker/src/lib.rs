@@ -10,7 +10,6 @@
 pub mod broker;
 mod budget;
 mod catalogue;
-mod courtesy;
 pub mod decisions;
 pub mod decoder;
 pub mod entry_filters;

@@ -27,6 +27,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use weir_filter::Courtesy;
 use weir_store::{CursorState, Filtered, MessagePlace, Position, Search, StoredEntry, row_key_bytes};
 
 pub use self::analysis::BacklogAnalysis;
@@ -52,8 +53,7 @@ pub use self::why::{State, Why};
 use self::window::{Began, Limits, SentBefore, Window};
 pub(crate) use self::window::{Indexes, Offered, Task};
 pub use self::window::{KeyHash, KeyRanges};
-use crate::budget::Share;
-use crate::courtesy::Courtesy;
+use crate::budget::{Share, cost};
 use crate::decisions::{Book, Page};
 use crate::error::BrokerError;
 use crate::figures::SubscriptionFigures;
@@ -491,7 +491,7 @@ impl Subscription {
         }
         let courtesy = Courtesy::default();
         let all = |entry: &[u8]| {
-            courtesy.did(entry.len());
+            courtesy.did(cost(entry.len()));
             true
         };
         let search = Search { max_entries: entries, max_bytes: bytes, wanted: &all, ..Search::default() };

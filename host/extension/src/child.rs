@@ -1,25 +1,29 @@
 //! Children of this very program, for what may go wrong without harm: compiling a component, opening a native library
 //! for the first time, and giving it a configuration.
 //!
-//! A child learns its task from an environment variable, gets its input on standard input and answers
-//! with a frame on standard output. What the tasks are is in `compiled/` and `native/`.
+//! A child learns its task from an environment variable, gets its input as a file in memory on standard input, which it may
+//! write over, and answers with a frame on standard output. What the tasks are is in `compiled/` and `native/`.
 
 use std::any::Any;
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::retry_on_intr;
 use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, setrlimit, waitid,
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, getrlimit, kill_process, kill_process_group,
+    setrlimit, waitid,
 };
 use tracing::debug;
 
+use crate::courtesy::in_pieces;
 use crate::{compiled, frame, native};
 
 #[cfg(test)]
@@ -27,6 +31,9 @@ pub(crate) mod tests;
 
 /// The environment variable that tells a program that it was started as a child, and for what.
 pub const CHILD: &str = "WEIR_CHILD";
+
+/// The one that tells it where to keep what it makes.
+pub(crate) const KEEP_AT: &str = "WEIR_CHILD_KEEPS_AT";
 
 /// The exit code of a child that says on standard error why it refuses its input.
 pub(crate) const REFUSED: u8 = 3;
@@ -130,13 +137,15 @@ fn end_with_parent() -> Result<(), String> {
     Ok(())
 }
 
-/// Sets limits of this process.
+/// Sets limits of this process. One that is lower already stays.
 pub(crate) fn limit_self(limits: &[(Resource, u64)]) -> Result<(), String> {
     for (resource, most) in limits {
         // Linux looks at the hard limit of processor time first, and sends SIGKILL: the parent is to see
         // SIGXCPU, which nothing else sends.
         let hard = if *resource == Resource::Cpu { most + 1 } else { *most };
-        let limit = Rlimit { current: Some(*most), maximum: Some(hard) };
+        let Rlimit { current, maximum } = getrlimit(*resource);
+        let lower = |set: Option<u64>, new: u64| Some(set.map_or(new, |set| set.min(new)));
+        let limit = Rlimit { current: lower(current, *most), maximum: lower(maximum, hard) };
         setrlimit(*resource, limit).map_err(|error| format!("the child cannot be limited: {error}"))?;
     }
     Ok(())
@@ -153,6 +162,8 @@ pub(crate) fn answer(task: Task, content: &[u8]) -> Result<(), String> {
 
 /// How a child ended.
 pub(crate) struct Ended {
+    /// Its input, as it left it.
+    pub(crate) input: File,
     /// What it wrote to standard output, up to the limit.
     pub(crate) output: Vec<u8>,
     /// What it wrote to standard error.
@@ -228,6 +239,8 @@ impl Ender {
 pub(crate) struct Errand<'a> {
     pub(crate) task: Task,
     pub(crate) input: &'a [u8],
+    /// Where to keep what it makes, if anywhere.
+    pub(crate) keep_at: Option<&'a Path>,
     /// How long it may take by the clock.
     pub(crate) timeout: Duration,
     /// The most that is kept of its answer.
@@ -239,6 +252,9 @@ pub(crate) struct Errand<'a> {
 /// # Errors
 /// When it cannot be started or waited for.
 pub(crate) fn run(command: &ChildCommand, errand: &Errand<'_>, ender: &Ender) -> io::Result<Ended> {
+    let mut input = in_memory()?;
+    in_pieces(errand.input).try_for_each(|piece| input.write_all(piece))?;
+    input.rewind()?;
     let mut child = Command::new(&command.program);
     child.args(&command.args);
     if !errand.task.is_native() {
@@ -247,30 +263,31 @@ pub(crate) fn run(command: &ChildCommand, errand: &Errand<'_>, ender: &Ender) ->
     }
     let mut child = child
         .env(CHILD, errand.task.as_str())
+        .envs(errand.keep_at.map(|path| (KEEP_AT, path)))
         // weir's allocator takes a GiB of addresses at a time, unless it is told how many KiB: a child has no more.
         .env("MIMALLOC_ARENA_RESERVE", "65536")
-        .stdin(Stdio::piped())
+        .stdin(input.try_clone()?)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         // A group of its own: what it starts ends with it.
         .process_group(0)
         .spawn()?;
-    converse(&mut child, errand, ender)
+    converse(&mut child, input, errand, ender)
 }
 
-/// Writes to the child, reads from it and waits for its end, all at once: with one after the other,
-/// both sides would wait once a pipe is full.
-fn converse(child: &mut Child, errand: &Errand<'_>, ender: &Ender) -> io::Result<Ended> {
-    let mut stdin = child.stdin.take().expect("piped above");
+/// An empty file without a name.
+pub(crate) fn in_memory() -> io::Result<File> {
+    Ok(memfd_create("weir", MemfdFlags::CLOEXEC)?.into())
+}
+
+/// Reads from the child and waits for its end, at once: else both sides would wait once a pipe is full.
+fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) -> io::Result<Ended> {
     let output = Drained::start(child.stdout.take().expect("piped above"), errand.max_output)?;
     let complaint = Drained::start(child.stderr.take().expect("piped above"), MAX_COMPLAINT)?;
     let pid = Pid::from_child(child);
     let (ended, end) = mpsc::channel();
     let attached = ender.attach(ended.clone());
     let by = std::thread::scope(|scope| {
-        // A child that ends early closes its input: its status says why. Nothing else holds it open: a
-        // compiler starts nothing, and a library's input is read before it is opened.
-        scope.spawn(move || drop(stdin.write_all(errand.input)));
         let watch = scope.spawn(move || {
             // It is not taken off yet: until that is done below, no other process can get its number.
             let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -294,6 +311,7 @@ fn converse(child: &mut Child, errand: &Errand<'_>, ender: &Ender) -> io::Result
     let status = child.wait()?;
     let until = Instant::now() + AFTERWARDS;
     Ok(Ended {
+        input,
         output: output.until(until),
         complaint: String::from_utf8_lossy(&complaint.until(until)).into_owned(),
         status,
@@ -319,8 +337,7 @@ struct Drained {
 impl Drained {
     /// Reads to the end, keeping the first bytes: a writer whose reader stops would wait for ever.
     fn start(pipe: impl Read + Send + 'static, keep: u64) -> io::Result<Self> {
-        // To grow would copy megabytes; what is not written to takes no memory.
-        let kept = Arc::new(Mutex::new(Vec::with_capacity(keep.min(16 << 20) as usize)));
+        let kept = Arc::default();
         let (ended, at_end) = mpsc::channel();
         let into = Arc::downgrade(&kept);
         std::thread::Builder::new().name("child-output".into()).spawn(move || {

@@ -5,32 +5,42 @@
 //! better code of Cranelift follows (`compiled/behind.rs`). What a child hands back is trusted as our own
 //! code is: the folder belongs to this user alone (`compiled/cache.rs`), and each file is compared with a
 //! digest before it is used.
+//!
+//! Code has megabytes, and whoever copies those in weir holds up messages for milliseconds. So the child writes it both where
+//! weir maps it and where it is kept.
 
-#![expect(unsafe_code, reason = "takes back code that our own compiler child made")]
+#![expect(
+    unsafe_code,
+    reason = "takes back code that our own compiler child made, and has a timer in that child"
+)]
 
 use std::collections::hash_map::DefaultHasher;
 use std::fs::File;
 use std::hash::{Hash, Hasher};
-use std::io::{self, Read, Write};
-use std::os::fd::AsRawFd;
+use std::io::{self, Read, Seek, Write};
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::ExitStatusExt;
+use std::panic::resume_unwind;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Resource, setpriority_process};
 use tracing::{debug, warn};
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
 use crate::artifact::OpenError;
-use crate::child::{self, ChildCommand, End, Ended, Ender, Errand, REFUSED, Task, sentence};
+use crate::child::{self, ChildCommand, End, Ended, Ender, Errand, KEEP_AT, REFUSED, Task, sentence};
 use crate::component::{Runtime, Tier};
+use crate::courtesy::{BETWEEN_TIMED_OFFERS, give_way};
 use crate::frame;
 
 mod behind;
 mod cache;
+mod epochs;
 #[cfg(test)]
 mod tests;
 
@@ -60,27 +70,73 @@ const BEHIND_NICE: i32 = 19;
 /// The most compiled code that is taken from a child. A component of 13 MB compiles to three times that.
 const MAX_COMPILED: u64 = 256 << 20;
 
-/// The part of a child that compiles: limits itself before it reads a byte of the component.
+/// The most that is read of its answer, which is a sentence.
+const MAX_ANSWER: u64 = 16 << 10;
+
+/// The part of a child that compiles: limits itself before it reads a byte of the component, and writes the code over that.
+/// Answers why the code is not kept, or nothing.
 ///
 /// # Errors
 /// A sentence, when it is no valid component, or none that this compiler can compile.
 pub(crate) fn compile(task: Task) -> Result<(), String> {
     child::limit_self(&limits(CHILD_CPU_SECONDS))?;
-    // A courtesy: who is nicer already stays so.
-    let _ = setpriority_process(None, if task == Task::Behind { BEHIND_NICE } else { CHILD_NICE });
+    give_way_often();
     let mut bytes = Vec::new();
-    io::stdin()
-        .lock()
-        .read_to_end(&mut bytes)
+    let file = io::stdin().as_fd().try_clone_to_owned().map(File::from);
+    let file = file
+        .and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file))
         .map_err(|error| format!("the component cannot be read: {error}"))?;
     let tier = if task == Task::Winch { Tier::Winch } else { Tier::Cranelift };
-    let code = Runtime::compiling_engine(tier).and_then(|engine| engine.precompile_component(&bytes));
-    child::answer(task, &code.map_err(|error| format!("{error:#}"))?)
+    let code = code_of(&bytes, tier).map_err(|error| format!("{error:#}"))?;
+    if code.len() as u64 > MAX_COMPILED {
+        return Err(format!("its code has {} bytes, at most {MAX_COMPILED} are taken", code.len()));
+    }
+    write_over(file, &code).map_err(|error| format!("its code cannot be written: {error}"))?;
+    let not_kept = std::env::var_os(KEEP_AT).and_then(|path| cache::put(path.as_ref(), &code).err());
+    child::answer(task, not_kept.map(|error| error.to_string()).unwrap_or_default().as_bytes())
+}
+
+/// Has this process [`give_way`] every [`BETWEEN_TIMED_OFFERS`] until its end: a compiler has no other place to do so. Without it, a
+/// quarter of the messages beside a compiler that has just begun waited for milliseconds.
+fn give_way_often() {
+    extern "C" fn on_alarm(_: libc::c_int) {
+        give_way();
+    }
+    let every = libc::timeval { tv_sec: 0, tv_usec: BETWEEN_TIMED_OFFERS.subsec_micros().into() };
+    let timer = libc::itimerval { it_interval: every, it_value: every };
+    // SAFETY: `give_way` is fit for a signal handler, and nothing else in a compiler's process calls it or uses SIGALRM; calls
+    // that are interrupted go on. `timer` outlives the call, and the one before is not asked for. Neither call fails with these values.
+    unsafe {
+        libc::signal(libc::SIGALRM, on_alarm as *const () as libc::sighandler_t);
+        libc::setitimer(libc::ITIMER_REAL, &raw const timer, std::ptr::null_mut());
+    }
+}
+
+/// In pieces: a signal waits for the end of a write.
+fn write_code(file: &mut impl Write, code: &[u8]) -> io::Result<()> {
+    code.chunks(64 << 10).try_for_each(|piece| file.write_all(piece))
+}
+
+fn write_over(mut file: File, code: &[u8]) -> io::Result<()> {
+    file.rewind()?;
+    write_code(&mut file, code)?;
+    file.set_len(code.len() as u64)
+}
+
+fn code_of(component: &[u8], tier: Tier) -> wasmtime::Result<Vec<u8>> {
+    let engine = Runtime::compiling_engine(tier)?;
+    let checked = epochs::with_checks(component, tier);
+    checked.and_then(|checked| engine.precompile_component(&checked)).map_err(|error| match tier {
+        // Its error is the one that people read: with offsets into the bytes that they have.
+        Tier::Cranelift => engine.precompile_component(component).err().unwrap_or(error),
+        Tier::Winch => error,
+    })
 }
 
 /// The limits of a child that may work for so many seconds.
 fn limits(cpu_seconds: u64) -> [(Resource, u64); 4] {
-    [(Resource::As, CHILD_MEMORY), (Resource::Cpu, cpu_seconds), (Resource::Core, 0), (Resource::Fsize, 0)]
+    let file = MAX_COMPILED + frame::HEADER as u64;
+    [(Resource::As, CHILD_MEMORY), (Resource::Cpu, cpu_seconds), (Resource::Core, 0), (Resource::Fsize, file)]
 }
 
 /// Compiles components, or finds them compiled.
@@ -209,44 +265,42 @@ impl Compiler {
     ) -> Result<Component, NotCompiled> {
         let timeout = if task == Task::Behind { BEHIND_TIMEOUT } else { CHILD_TIMEOUT };
         let began = Instant::now();
-        let ended = run(&self.command, task, bytes, timeout, ender);
+        let path = self.cache.path(&Name::new(sha256, &key_of(engine)));
+        let ended = run(&self.command, task, (bytes, &path), timeout, ender);
         self.counters.compilations.fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.counters.micros.fetch_add(micros, Ordering::Relaxed);
         let ended = ended?;
-        let code = frame::content(task.as_str(), &ended.output).ok_or_else(|| {
-            NotCompiled::Failed(format!("its compiled code is damaged, or larger than {MAX_COMPILED} bytes"))
-        })?;
-        let component = load(engine, Checked::Made(code)).map_err(|error| {
+        let not_kept = frame::content(task.as_str(), &ended.output)
+            .ok_or_else(|| NotCompiled::Failed("the compiler ended without an answer".to_owned()))?;
+        if !not_kept.is_empty() {
+            // That costs a compilation later, and no more.
+            warn!(path = %path.display(), error = %String::from_utf8_lossy(not_kept), "compiled code not kept");
+        }
+        self.cache.prune();
+        load(engine, Checked::Made(ended.input)).map_err(|error| {
             NotCompiled::Failed(format!("its compiled code was not taken by the engine: {error:#}"))
-        })?;
-        self.cache.put(&Name::new(sha256, &key_of(engine)), code);
-        Ok(component)
+        })
     }
 }
 
-/// An empty file without a name. The engine maps it, where it would copy bytes into pages that it has to touch one by one.
-fn in_memory() -> io::Result<File> {
-    Ok(memfd_create("weir-code", MemfdFlags::CLOEXEC)?.into())
-}
-
-/// Code whose digest is compared.
-enum Checked<'a> {
-    /// What a compiler child of ours has answered.
-    Made(&'a [u8]),
-    /// What was kept of such an answer.
+/// Code that is known to be ours.
+enum Checked {
+    /// What a compiler child of ours has left, which has answered and ended.
+    Made(File),
+    /// What such a child has kept.
     Kept(Cached),
 }
 
-/// Makes compiled code callable.
-fn load(engine: &Engine, code: Checked<'_>) -> wasmtime::Result<Component> {
+/// Makes compiled code callable. The engine maps a file, where it would copy bytes into pages that it has to touch one by one.
+fn load(engine: &Engine, code: Checked) -> wasmtime::Result<Component> {
     let file = match code {
-        Checked::Made(code) => in_memory().and_then(|mut file| file.write_all(code).map(|()| file))?,
+        Checked::Made(file) => file,
         Checked::Kept(cached) => cached.code()?,
     };
-    // SAFETY: `Checked` is what a process of our own image wrote to a pipe of ours, or what we wrote of
-    // that into a folder of this user alone (`cache.rs` checks owner and mode, of the file too), with its
-    // digest compared. `file` is a copy that nobody else has, so it stays as it is. wasmtime itself checks
+    // SAFETY: `Checked` is what a process of our own image wrote to a file without a name before it ended, or
+    // into a folder of this user alone (`cache.rs` checks owner and mode, of the file too), with its
+    // digest compared. `file` is one that nobody else has, so it stays as it is. wasmtime itself checks
     // version and settings.
     #[expect(clippy::disallowed_methods, reason = "this is the one place that may")]
     unsafe {
@@ -255,25 +309,33 @@ fn load(engine: &Engine, code: Checked<'_>) -> wasmtime::Result<Component> {
 }
 
 /// What an engine's code is kept under: changes with its version and settings, and with the processor's
-/// features, and with the form of its file.
+/// features, with the form of its file, and with the checks that are put into it.
 fn key_of(engine: &Engine) -> String {
     let mut hasher = DefaultHasher::new();
-    (frame::MAGIC, engine.precompile_compatibility_hash()).hash(&mut hasher);
+    (frame::MAGIC, epochs::REVISION, engine.precompile_compatibility_hash()).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
-/// Starts the compiler and hands it `bytes`.
+/// Starts the compiler, hands it a component, and says where to keep its code.
 fn run(
     command: &ChildCommand,
     task: Task,
-    bytes: &[u8],
+    (input, keep_at): (&[u8], &Path),
     timeout: Duration,
     ender: &Ender,
 ) -> Result<Ended, NotCompiled> {
-    let max_output = MAX_COMPILED + frame::HEADER as u64;
-    let errand = Errand { task, input: bytes, timeout, max_output };
-    let ended = child::run(command, &errand, ender)
-        .map_err(|error| NotCompiled::Failed(format!("the compiler cannot be run: {error}")))?;
+    let errand = Errand { task, input, keep_at: Some(keep_at), timeout, max_output: MAX_ANSWER };
+    // A child is as nice as the thread that starts it: so it is from its first instruction, and its start takes milliseconds.
+    let nicely = || {
+        // A courtesy: who is nicer already stays so.
+        let _ = setpriority_process(None, if task == Task::Behind { BEHIND_NICE } else { CHILD_NICE });
+        child::run(command, &errand, ender)
+    };
+    let ended = thread::scope(|scope| {
+        let thread = thread::Builder::new().name("weir-child".into()).spawn_scoped(scope, nicely)?;
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+    })
+    .map_err(|error| NotCompiled::Failed(format!("the compiler cannot be run: {error}")))?;
     match (ended.by, ended.status.code()) {
         (End::Clock, _) => Err(NotCompiled::TooLarge(format!("longer than {} s", timeout.as_secs()))),
         (End::Ender, _) => Err(NotCompiled::GivenUp),

@@ -37,7 +37,7 @@ pub use shadow::{Asked, Diff, Difference, Place, Rehearsal, Shadows, Viewable};
 pub use sql92::Sql92;
 pub use tag::TagExpression;
 pub use weir_extension::{
-    Broke, BrokeKind, ClassName, Domain, Extensions, Field, Identity, Messages, NameError, NamespaceName,
-    Offer, Row, Rows, SharedView, TopicName, Unavailable,
+    Broke, BrokeKind, ClassName, Courtesy, Domain, Extensions, Field, Identity, Messages, NameError,
+    NamespaceName, Offer, Row, Rows, SharedView, TopicName, Unavailable,
 };
 pub use workers::{Held, Judging, Panicked, Worker, Workers};

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_filter::{
-    Failure, Judgement, Messages, OnFailure, Outcome, PauseReason, Paused, Pinned, TopicName, Worker,
+    Courtesy, Failure, Judgement, Messages, OnFailure, Outcome, PauseReason, Paused, Pinned, TopicName,
+    Worker,
 };
 use weir_store::{Position, StoredEntry, detach};
 
@@ -19,7 +20,7 @@ use super::aside::Cause;
 use super::joining::Rest;
 use super::naming;
 use super::window::{Indexes, Judged, Offered, Parcel, Task, Wait, Want};
-use crate::courtesy::Courtesy;
+use crate::budget::cost;
 use crate::decisions::{OutcomeKind, Page};
 use crate::decoder::{DecodeError, EntryDecoder, OpenedEntry};
 use crate::opened::Opened;
@@ -108,7 +109,7 @@ pub(crate) fn judge(
                 Ok(part) => {
                     rows += part.opened.len();
                     bytes += part.opened.unpacked_bytes();
-                    courtesy.did(part.opened.unpacked_bytes());
+                    courtesy.did(cost(part.opened.unpacked_bytes()));
                     chunk.push((task, part));
                 }
                 // Order does not matter between entries: each says what has become of itself.
@@ -435,7 +436,7 @@ impl Batch {
             of_entry.iter().zip(by_entry).for_each(|(outcome, by)| page.outcome(outcome, *by));
             naming::name(topic, chain.subscription(), &task, &part.shape, of_entry);
             self.judged_entry(task, &part, of_entry, by_entry, chain);
-            courtesy.did(part.opened.unpacked_bytes());
+            courtesy.did(cost(part.opened.unpacked_bytes()));
         }
         if !page.is_empty() {
             self.pages.push(page);

@@ -8,12 +8,16 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 use tracing::{debug, warn};
 
-use super::{MAX_COMPILED, in_memory};
+use super::{MAX_COMPILED, write_code};
+use crate::child::in_memory;
 use crate::frame;
 
 /// How many compiled components are kept; the ones written longest ago go first. A host with more
 /// extensions than this recompiles some at each start.
 const MAX_CACHED: usize = 512;
+
+/// What the name of a file begins with while it is written.
+const UNFINISHED: &str = ".tmp";
 
 /// The folder. It has one file for each artifact and engine that code was made for, up to [`MAX_CACHED`].
 pub(crate) struct Cache {
@@ -54,6 +58,14 @@ impl Cache {
     /// When it cannot be made, or belongs to another user.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         private_folder(folder)?;
+        // A child may be ended at any moment.
+        for entry in fs::read_dir(folder)?.flatten() {
+            if entry.file_name().to_string_lossy().starts_with(UNFINISHED)
+                && let Err(error) = fs::remove_file(entry.path())
+            {
+                debug!(%error, "unfinished compiled code not removed");
+            }
+        }
         Ok(Self { folder: folder.to_owned() })
     }
 
@@ -75,19 +87,9 @@ impl Cache {
         }
     }
 
-    /// Keeps code. A failure costs a compilation later, and no more.
-    pub(super) fn put(&self, name: &Name, code: &[u8]) {
-        let path = self.path(name);
-        let written = tempfile::NamedTempFile::new_in(&self.folder).and_then(|mut file| {
-            file.write_all(&frame::header(&name.0, code))?;
-            file.write_all(code)?;
-            file.persist(&path).map_err(|error| error.error)
-        });
-        match written {
-            Ok(_) => debug!(path = %path.display(), "compiled code kept"),
-            Err(error) => warn!(path = %path.display(), %error, "compiled code not kept"),
-        }
-        if let Err(error) = self.prune(MAX_CACHED) {
+    /// Removes the oldest files above [`MAX_CACHED`].
+    pub(super) fn prune(&self) {
+        if let Err(error) = self.prune_to(MAX_CACHED) {
             warn!(folder = %self.folder.display(), %error, "old compiled code not removed");
         }
     }
@@ -102,8 +104,7 @@ impl Cache {
         }
     }
 
-    /// Removes the oldest files above `most`.
-    pub(super) fn prune(&self, most: usize) -> io::Result<()> {
+    fn prune_to(&self, most: usize) -> io::Result<()> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
@@ -121,6 +122,15 @@ impl Cache {
         }
         Ok(())
     }
+}
+
+/// Keeps code at a [`Cache::path`].
+pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
+    let (folder, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
+    let mut file = tempfile::NamedTempFile::with_prefix_in(UNFINISHED, folder)?;
+    file.write_all(&frame::header(&name.to_string_lossy(), code))?;
+    write_code(&mut file, code)?;
+    file.persist(path).map(drop).map_err(|error| error.error)
 }
 
 /// Opens a file that is to be run: a plain file of this user that nobody else may write.
@@ -183,7 +193,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder);
         assert_eq!(kept(&cache, "00"), None);
-        cache.put(&name("00"), b"code");
+        put(&cache.path(&name("00")), b"code").unwrap();
         assert_eq!(kept(&cache, "00").as_deref(), Some(&b"code"[..]));
         assert!(cache.get(Name::new("00", "other engine")).is_none());
         cache.remove(&name("00"));
@@ -194,7 +204,7 @@ mod tests {
     fn damaged_and_foreign_files_are_not() {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder);
-        cache.put(&name("00"), b"code");
+        put(&cache.path(&name("00")), b"code").unwrap();
         let whole = fs::read(cache.path(&name("00"))).unwrap();
         let place = cache.path(&name("01"));
         // Code of another artifact, whole as it is.
@@ -224,10 +234,20 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder);
         for sha256 in ["00", "01", "02"] {
-            cache.put(&name(sha256), b"code");
+            put(&cache.path(&name(sha256)), b"code").unwrap();
         }
-        cache.prune(1).unwrap();
+        cache.prune_to(1).unwrap();
         assert_eq!(fs::read_dir(&cache.folder).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn what_a_child_did_not_finish_goes_at_the_next_start() {
+        let folder = tempfile::tempdir().unwrap();
+        let before = cache(&folder);
+        put(&before.path(&name("00")), b"code").unwrap();
+        fs::write(before.folder.join(format!("{UNFINISHED}x")), b"co").unwrap();
+        assert!(kept(&cache(&folder), "00").is_some());
+        assert_eq!(fs::read_dir(&before.folder).unwrap().count(), 1);
     }
 
     #[test]

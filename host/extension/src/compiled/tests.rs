@@ -13,7 +13,7 @@ const PATIENT: Limits = Limits { deadline: Duration::from_secs(60), memory: 64 <
 
 #[track_caller]
 fn fails(script: &str, timeout: Duration, because: &str) {
-    let ended = run(&shell(script), Task::Winch, b"", timeout, &Ender::default());
+    let ended = run(&shell(script), Task::Winch, (b"", "nowhere".as_ref()), timeout, &Ender::default());
     let error = ended.err().unwrap().to_string();
     assert!(error.contains(because), "{error}");
 }
@@ -40,26 +40,20 @@ fn works_for_ever() {
 #[test]
 fn too_much_processor_time_is_told_as_that() {
     let command = this_program_with("compiled::tests::works_for_ever");
-    let error = run(&command, Task::Winch, b"", CHILD_TIMEOUT, &Ender::default()).err().unwrap();
+    let error = run(&command, Task::Winch, (b"", "nowhere".as_ref()), CHILD_TIMEOUT, &Ender::default())
+        .err()
+        .unwrap();
     let because = "too large: compiling it took more than 60 s of processor time";
     assert!(error.to_string().contains(because), "{error}");
 }
 
-/// Tests nothing by itself: it is the child of the next test.
 #[test]
-fn says_how_nice_it_is() {
-    if std::env::var_os(child::CHILD).is_some() {
-        compile(Task::Behind).unwrap_err();
-        write!(io::stdout(), "nice {}.", rustix::process::getpriority_process(None).unwrap()).unwrap();
-    }
-}
-
-#[test]
-fn a_child_that_nobody_waits_for_is_as_nice_as_can_be() {
-    let command = this_program_with("compiled::tests::says_how_nice_it_is");
-    let ended = run(&command, Task::Behind, b"", CHILD_TIMEOUT, &Ender::default()).unwrap();
-    let said = String::from_utf8_lossy(&ended.output);
-    assert!(said.contains("nice 19."), "{said}");
+fn a_child_that_nobody_waits_for_is_as_nice_as_can_be_and_weir_is_not() {
+    let own = || rustix::process::getpriority_process(None).unwrap();
+    let before = own();
+    let ended =
+        run(&shell("nice"), Task::Behind, (b"", "nowhere".as_ref()), CHILD_TIMEOUT, &Ender::default());
+    assert_eq!((&ended.unwrap().output[..], own()), (&b"19\n"[..], before));
 }
 
 /// A compiler whose children are this program, and where it keeps what they make.
@@ -158,6 +152,37 @@ fn what_winch_cannot_do_is_done_by_cranelift() {
     }
     let error = compiler.first(&runtime, b"\0asm\x0d\0\x01\0\x7f\0", "00").err().unwrap();
     assert!(error.to_string().contains("not a valid component"), "{error}");
+}
+
+#[test]
+fn an_invalid_component_is_told_by_offsets_of_its_own() {
+    let (compiler, runtime, _folder) = compiler(0);
+    let long = "nop ".repeat(1000);
+    let bytes =
+        wat::parse_str(format!("(component (core module (func {long} return) (func i64.popcnt)))")).unwrap();
+    let error = compiler.first(&runtime, &bytes, "00").err().unwrap().to_string();
+    assert!(error.contains(&format!("offset {}", bytes.len() - 2)), "{} bytes: {error}", bytes.len());
+}
+
+#[test]
+fn components_lie_within_each_other_only_so_deep() {
+    use wasm_encoder::Encode as _;
+    let (compiler, runtime, _folder) = compiler(0);
+    let empty = b"\0asm\x0d\0\x01\0";
+    let nested = (0..200).fold(empty.to_vec(), |inner, _| {
+        let mut outer = [&empty[..], &[4]].concat();
+        inner.as_slice().encode(&mut outer);
+        outer
+    });
+    let error = compiler.first(&runtime, &nested, "00").err().unwrap().to_string();
+    assert!(error.contains("nested more than 100 deep"), "{error}");
+}
+
+#[test]
+fn code_that_cannot_be_kept_is_used_all_the_same() {
+    let (compiler, runtime, folder) = compiler(usize::MAX);
+    fs::remove_dir(folder.path().join("compiled")).unwrap();
+    compiler.opened(&runtime, &text("accepts-everything"));
 }
 
 #[test]

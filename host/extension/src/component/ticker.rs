@@ -1,23 +1,30 @@
 //! What ends calls: a thread that counts the engines' epochs up, and once a second closes the account of what
-//! extensions have said; and the time that each call has used.
+//! extensions have said; and the time that each call has used. A long call gives way to other threads at each epoch.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
 use super::imports::State;
+use crate::courtesy::{BETWEEN_TIMED_OFFERS, give_way};
 use crate::said;
 
 /// How often the epochs grow: a call ends at most this much after its deadline. Two hundred wakings a
 /// second cost nothing that can be measured.
 const TICK: Duration = Duration::from_millis(5);
 
-/// After how many ticks [`said::settle`] is called: a second.
-const SETTLE: u32 = 200;
+/// For so long after a long call was seen they grow every [`BETWEEN_TIMED_OFFERS`] instead.
+const QUICK_FOR: Duration = Duration::from_millis(100);
+
+/// How often [`said::settle`] is called.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// Grows whenever a long call looks at its time.
+static LONG_LOOKS: AtomicU64 = AtomicU64::new(0);
 
 /// Imports look at the time after so many bytes: as many empty lines take some milliseconds.
 pub(super) const BETWEEN_LOOKS: usize = 64 << 10;
@@ -35,14 +42,18 @@ impl Ticker {
         let thread = std::thread::Builder::new()
             .name("weir-epoch".into())
             .spawn(move || {
-                let mut ticks = 0;
+                let (mut settled, mut quick_until, mut long_looks) = (Instant::now(), Instant::now(), 0);
                 while !stopped.load(Ordering::Relaxed) {
-                    std::thread::park_timeout(TICK);
-                    engines.iter().for_each(Engine::increment_epoch);
-                    ticks = (ticks + 1) % SETTLE;
-                    if ticks == 0 {
+                    let (now, looks) = (Instant::now(), LONG_LOOKS.load(Ordering::Relaxed));
+                    if std::mem::replace(&mut long_looks, looks) != looks {
+                        quick_until = now + QUICK_FOR;
+                    }
+                    if now >= settled + SETTLE {
+                        settled = now;
                         said::settle();
                     }
+                    std::thread::park_timeout(if now < quick_until { BETWEEN_TIMED_OFFERS } else { TICK });
+                    engines.iter().for_each(Engine::increment_epoch);
                 }
             })
             .expect("the system gives a thread");
@@ -102,17 +113,16 @@ impl Allowance {
     fn look(&mut self) -> UpdateDeadline {
         let now = clock_gettime(ClockId::ThreadCPUTime);
         let now = Duration::try_from(now).expect("no thread has run for less than nothing");
-        let first_look = *self.first_look.get_or_insert(now);
-        match self.deadline.saturating_sub(now.saturating_sub(first_look)) {
-            Duration::ZERO => UpdateDeadline::Interrupt,
-            left => UpdateDeadline::Continue(ticks(left)),
+        let ran = now.saturating_sub(*self.first_look.get_or_insert(now));
+        if ran >= self.deadline {
+            return UpdateDeadline::Interrupt;
         }
+        if ran >= BETWEEN_TIMED_OFFERS {
+            LONG_LOOKS.fetch_add(1, Ordering::Relaxed);
+            give_way();
+        }
+        UpdateDeadline::Continue(1)
     }
-}
-
-/// In how many ticks so much time is over at the earliest.
-fn ticks(left: Duration) -> u64 {
-    u64::try_from(left.as_nanos().div_ceil(TICK.as_nanos())).unwrap_or(u64::MAX / 2)
 }
 
 impl Drop for Ticker {

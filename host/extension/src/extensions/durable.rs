@@ -26,6 +26,7 @@ use tracing::{error, warn};
 
 use super::key::{ClassName, Key, hex};
 use super::table::Registration;
+use crate::courtesy::in_pieces;
 
 /// The version of this layout. A folder with a later one was written by a newer weir.
 const FORMAT: u32 = 1;
@@ -171,7 +172,7 @@ impl Store {
     /// Writes an artifact, not yet under its name: the long part, done before the writer's lock is taken.
     pub(super) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<Staged> {
         let mut file = NamedTempFile::new_in(&self.artifacts)?;
-        file.write_all(bytes)?;
+        in_pieces(bytes).try_for_each(|piece| file.write_all(piece))?;
         file.as_file().sync_all()?;
         Ok(Staged { file, place: self.artifacts.join(sha256) })
     }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::courtesy::in_pieces;
+
 /// The name that an extension goes by: letters, digits and `._-$`, at most [`ClassName::MAX_BYTES`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
@@ -183,7 +185,12 @@ pub(crate) struct Checksums {
 impl Checksums {
     /// Those of some bytes.
     pub(crate) fn of(bytes: &[u8]) -> Self {
-        Self { crc32: crc32fast::hash(bytes), sha256: hex(&Sha256::digest(bytes)), size: bytes.len() as u64 }
+        let (mut crc32, mut sha256) = (crc32fast::Hasher::new(), Sha256::new());
+        for piece in in_pieces(bytes) {
+            crc32.update(piece);
+            sha256.update(piece);
+        }
+        Self { crc32: crc32.finalize(), sha256: hex(&sha256.finalize()), size: bytes.len() as u64 }
     }
 }
 

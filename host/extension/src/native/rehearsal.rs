@@ -110,6 +110,7 @@ impl Rehearsals {
         let errand = Errand {
             task: Task::Configuration,
             input: &input,
+            keep_at: None,
             timeout: self.patience,
             max_output: MAX_OUTPUT,
         };
@@ -149,7 +150,8 @@ impl Rehearsals {
 /// When it is refused, or the child ended otherwise.
 pub(super) fn in_child(command: &ChildCommand, path: &Path, patience: Duration) -> Result<(), Refusal> {
     let input = path.as_os_str().as_bytes();
-    let errand = Errand { task: Task::Library, input, timeout: patience, max_output: MAX_OUTPUT };
+    let errand =
+        Errand { task: Task::Library, input, keep_at: None, timeout: patience, max_output: MAX_OUTPUT };
     let ended = child::run(command, &errand, &Ender::default())
         .map_err(|error| format!("the child that is to open it first cannot be run: {error}"))?;
     match frame::content(Task::Library.as_str(), &ended.output) {

@@ -103,6 +103,44 @@ fn calls_of_imports_are_cut_where_no_loop_is_around_them() {
 }
 
 #[test]
+fn fills_and_copies_are_cut_where_no_loop_is_around_them() {
+    for bulk in ["memory.fill (i32.const 65536)", "memory.copy (i32.const 65537)"] {
+        let all = format!("({bulk} (i32.const 65536) (i32.const 60000000))").repeat(1000);
+        let component = judging("", &format!("(drop (memory.grow (i32.const 1000))) {all}"));
+        cut(bulk, &component, LIMITS, BrokeKind::Deadline, "its deadline");
+    }
+}
+
+/// It is at the bottom within microseconds, and begins no function or loop from there on.
+#[test]
+fn work_on_the_way_back_from_a_recursion_is_cut() {
+    let work = "(drop (memory.grow (i32.const 0)))".repeat(5000);
+    for leaves in
+        ["", "(return)", "(block (br 1))", "(br_if 0 (i32.const 1))", "(block (br_table 1 0 (i32.const 0)))"]
+    {
+        let deep = format!(
+            "(func $deep (param i32)
+                (if (local.get 0) (then (call $deep (i32.sub (local.get 0) (i32.const 1))))) {work} {leaves})"
+        );
+        let component = judging(&deep, "(call $deep (i32.const 5000))");
+        cut(leaves, &component, LIMITS, BrokeKind::Deadline, "its deadline");
+    }
+    let by_an_import = format!(
+        r#"(type $handle (resource (rep i32))) (core func $new (canon resource.new $handle))
+        (core module $m (import "host" "new" (func $new (param i32) (result i32)))
+            (func $deep (param i32) (result i32)
+                (if (local.get 0) (then (drop (call $deep (i32.sub (local.get 0) (i32.const 1))))))
+                {work} (return_call $new (i32.const 0)))"#
+    );
+    let wat =
+        as_text("(drop (call $deep (i32.const 5000)))").replace("(core module $m", &by_an_import).replace(
+            "(instantiate $m)",
+            r#"(instantiate $m (with "host" (instance (export "new" (func $new)))))"#,
+        );
+    cut("a tail call", &wat::parse_str(wat).unwrap(), LIMITS, BrokeKind::Deadline, "its deadline");
+}
+
+#[test]
 fn growth_is_cut() {
     let memory =
         "(loop $again (br_if $again (i32.ne (memory.grow (i32.const 16)) (i32.const -1)))) unreachable";
