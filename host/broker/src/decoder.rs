@@ -16,7 +16,7 @@ pub trait EntryDecoder: Send + Sync + 'static {
     fn open(&self, entry: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError>;
 
     /// The same ahead of time, for entries that take little more memory open than stored; `None` for others, which are opened
-    /// when they are judged. Called on any thread that may wait.
+    /// when they are judged, once for all subscriptions. Called on any thread that may wait.
     fn open_ahead(&self, _entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
         None
     }

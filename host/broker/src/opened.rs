@@ -2,7 +2,7 @@
 //!
 //! To unpack a batch and find its messages takes many times as long as to judge them. Where several subscriptions of a topic
 //! have filters, whoever comes to a batch first leaves it open for the others, with a view of the properties that he has
-//! read. A message alone is opened as soon as it would be found here.
+//! read. A message alone that is not packed is opened as soon as it would be found here.
 //!
 //! Growth: [`KEPT_BYTES`] for all topics together. Subscriptions that are further apart than that open batches for themselves.
 
@@ -76,8 +76,11 @@ impl Core {
     pub(crate) fn open(&self, entry: &StoredEntry) -> Result<Opened, DecodeError> {
         let decoder = &self.engine.decoder;
         // Only a store never gives a position twice.
-        if entry.messages == 1 || self.sharers.n_subscriptions() < 2 || self.passing.is_some() {
+        if self.sharers.n_subscriptions() < 2 || self.passing.is_some() {
             return decoder.open(&entry.bytes).map(Opened::Own);
+        }
+        if let Some(plain) = (entry.messages == 1).then(|| decoder.open_ahead(&entry.bytes)).flatten() {
+            return Ok(Opened::Own(plain));
         }
         let batch = self.engine.open_batches.0.get_or_insert_with(&(self.id, entry.position), || {
             let opened = decoder.open(&kept(&entry.bytes))?;

@@ -116,7 +116,7 @@ async fn rejected_messages_hold_back_no_type_of_subscription_and_no_sibling() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_is_opened_once_for_all_subscriptions_of_its_topic() {
+async fn what_is_packed_or_a_batch_is_opened_once_for_all_subscriptions_of_its_topic() {
     let rig = Rig::new().await;
     for name in ["t", "u"] {
         let topic = rig.topic(name).await;
@@ -131,11 +131,11 @@ async fn a_batch_is_opened_once_for_all_subscriptions_of_its_topic() {
             clients.push(client);
         }
         let before = rig.open.times();
-        publish(&topic, [batch(&["no", name]), batch(&["last", "no"])]).await;
+        publish(&topic, [batch(&["no", name]), batch(&["last", "no"]), packed("alone")]).await;
         for client in &mut clients {
-            assert_eq!(client.read(2).await, [name, "last"]);
+            assert_eq!(client.read(3).await, [name, "last", "alone"]);
         }
-        assert_eq!((rig.open.times() - before, rig.judged.times(name)), (2, 3));
+        assert_eq!((rig.open.times() - before, rig.judged.times(name)), (3, 3));
     }
 }
 

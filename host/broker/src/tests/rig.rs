@@ -1,6 +1,6 @@
 //! What the tests stand on: a broker in a folder, a protocol, a filter.
 //!
-//! The protocol: a kind (`S` single, `D` delayed, `B` batch, `P` a piece of a message, `X` sealed), the publish time as eight bytes, or when it is
+//! The protocol: a kind (`S` single, `D` delayed, `B` batch, `Z` packed, `P` a piece of a message, `X` sealed), the publish time as eight bytes, or when it is
 //! to be delivered, then each
 //! message as a length (four bytes, big-endian) and its text. An entry of `huge` claims to unpack to 4 MiB.
 //! The filter goes by the text: `no…` is
@@ -54,6 +54,10 @@ pub(super) fn single(text: &str) -> Bytes {
 
 pub(super) fn batch(texts: &[&str]) -> Bytes {
     encode(b'B', 0, texts)
+}
+
+pub(super) fn packed(text: &str) -> Bytes {
+    encode(b'Z', 0, &[text])
 }
 
 pub(super) fn sealed() -> Bytes {
@@ -142,7 +146,7 @@ impl EntryDecoder for Protocol {
     }
 
     fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
-        self.open(entry).ok().filter(|opened| !opened.is_batch())
+        if matches!(entry[0], b'B' | b'Z') { None } else { self.open(entry).ok() }
     }
 
     fn open_whole(&self, first: &Bytes, others: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError> {
