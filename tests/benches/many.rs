@@ -1,6 +1,7 @@
 //! Ten thousand topics, a thousand connections and five thousand subscriptions, a hundred of them filtered: what they
 //! take, and how long a message of a quiet topic is under way among them: alone, beside a neighbour whose filter rejects
-//! all of a steady flood, and beside one whose filter goes through a backlog as fast as it can.
+//! all of a steady flood, and beside one whose filter goes through a backlog as fast as it can. And the same of a quiet topic
+//! that has a filter itself, beside a costly one that would keep every judging thread busy.
 //!
 //! A flood is stored, too, and whoever publishes beside it waits for the same disk: rounds beside the same flood with nobody
 //! to filter for tell how much is not the filter's.
@@ -21,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::load::{self, Ends, median, percentile};
 use weir_tests::pulsar::{Connection, Fields, Properties, batch_entry, kind};
@@ -31,6 +32,8 @@ use crowd::{Crowd, LATE, NUMBERS};
 
 const QUIET: &str = "persistent://public/default/quiet";
 const BUSY: &str = "persistent://public/default/busy";
+const JUDGED: &str = "persistent://public/default/judged";
+const COSTLY: &str = "demo.Costly";
 
 const UNFILTERED: &str = "persistent://public/default/unfiltered";
 
@@ -74,6 +77,13 @@ fn subscribe(weir: &Weir, subscriptions: &[String]) -> Connection {
     connection
 }
 
+/// How many of the neighbour's messages were rejected for these subscriptions together.
+fn rejected(weir: &Weir, subscriptions: &[String]) -> u64 {
+    let stats = weir.stats("public/default/busy");
+    let of = |name: &String| stats["subscriptions"][name]["filterRejectedMsgCount"].as_u64().unwrap();
+    subscriptions.iter().map(of).sum()
+}
+
 /// Percentiles of a round, in microseconds.
 #[derive(Clone, Copy)]
 struct Round {
@@ -94,7 +104,7 @@ fn ratio(these: &[Round], those: &[Round], part: fn(&Round) -> f64) -> f64 {
 fn measure() -> Option<bool> {
     let late = artifacts::read("late-flights", Form::Component)?;
     // The neighbour's consumers get nothing, and are not asked whether they are still there.
-    let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).start();
+    let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).patient_with(COSTLY).start();
     let _ = weir.register(LATE, &late).ok();
     let empty = weir.resident() >> 20;
     let begun = Instant::now();
@@ -114,15 +124,21 @@ fn measure() -> Option<bool> {
     let binding = json!({ "topic": BUSY, "filters": [{ "class": LATE, "config": { "minutes": 60 } }] });
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
     let _first = subscribe(&weir, &["s".to_owned()]);
-    let mut ends = Ends::new(weir.pulsar, QUIET);
-    let mut round = || {
-        let mut times = ends.times(ROUND, PAUSE, &[]);
+    let _ = weir.register(COSTLY, &artifacts::costly(COSTLY)).ok();
+    weir.bind(JUDGED, "s", LATE, &json!({ "minutes": 60 }), "withhold");
+    let (mut quiet, mut judged) = (Ends::new(weir.pulsar, QUIET), Ends::new(weir.pulsar, JUDGED));
+    let round_of = |ends: &mut Ends, properties: &[(&str, &str)]| {
+        let mut times = ends.times(ROUND, PAUSE, properties);
         Round { middle: percentile(&mut times, 0.5), tail: percentile(&mut times, 0.99) }
     };
+    let mut round = || round_of(&mut quiet, &[]);
+    let mut judged_round = || round_of(&mut judged, &[("delay", "90")]);
     // The first round meets cold caches.
     round();
-    let [mut alone, mut stored, mut flood, mut backlog] = [const { Vec::new() }; 4];
-    let mut flooded = 0;
+    judged_round();
+    let [mut alone, mut stored, mut flood, mut backlog, mut judged_alone, mut costly] =
+        [const { Vec::new() }; 6];
+    let (mut flooded, mut costly_rates) = (0, Vec::new());
     for n in 0..ROUNDS {
         alone.push(round());
         let mut beside = |topic, rounds: &mut Vec<Round>| {
@@ -137,9 +153,22 @@ fn measure() -> Option<bool> {
         beside(UNFILTERED, &mut stored);
         flooded += beside(BUSY, &mut flood);
         // They go on where they are as long as their connection is there.
-        let again = subscribe(&weir, &[1, 2, 3, 4].map(|k| format!("again-{n}-{k}")));
+        let names = [1, 2, 3, 4].map(|k| format!("again-{n}-{k}"));
+        let again = subscribe(&weir, &names);
         backlog.push(round());
+        assert_eq!(rejected(&weir, &names), 4 * flooded, "they are through");
         drop(again);
+        judged_alone.push(judged_round());
+        let names = [1, 2, 3, 4].map(|k| format!("costly-{n}-{k}"));
+        names.iter().for_each(|name| weir.bind(BUSY, name, COSTLY, &Value::Null, "withhold"));
+        let again = subscribe(&weir, &names);
+        costly.push(judged_round());
+        let judged = rejected(&weir, &names);
+        assert!(judged > 0, "not measured: the costly filter has judged nothing");
+        costly_rates.push(judged as f64 / ROUND.as_secs_f64());
+        drop(again);
+        // What is under way of them ends meanwhile.
+        round();
     }
     let left = weir.backlog("public/default/busy", "s");
     let held = weir.most_resident() >> 20;
@@ -147,19 +176,22 @@ fn measure() -> Option<bool> {
 
     println!("from publishing to delivery on a quiet topic, microseconds at 1000 messages a second, while a");
     println!("neighbour's filter rejects all of a flood ({flooded} messages, {left} left), or of a backlog");
+    println!("the costly filter judges {:.0} messages a second meanwhile", median(costly_rates));
     println!("{ROUNDS} rounds of each, medians; ratios to the round alone before\n");
     println!("{:<20}{:>10}{:>10}", "", "p50", "p99");
     let mut is_held = held <= MEMORY;
-    for (name, rounds, has_bar) in [
-        ("alone", &alone, false),
-        ("flood, only stored", &stored, false),
-        ("flood", &flood, true),
-        ("backlog", &backlog, true),
+    for (name, rounds, alone, has_bar) in [
+        ("alone", &alone, &alone, false),
+        ("flood, only stored", &stored, &alone, false),
+        ("flood", &flood, &alone, true),
+        ("backlog", &backlog, &alone, true),
+        ("judged, alone", &judged_alone, &judged_alone, false),
+        ("judged, costly one", &costly, &judged_alone, true),
     ] {
         let (middle, tail) = (median_of(rounds, |round| round.middle), median_of(rounds, |round| round.tail));
         print!("{name:<20}{middle:>10.0}{tail:>10.0}");
-        let tail = ratio(rounds, &alone, |round| round.tail);
-        print!("{:>9.2}x{tail:>9.2}x", ratio(rounds, &alone, |round| round.middle));
+        let tail = ratio(rounds, alone, |round| round.tail);
+        print!("{:>9.2}x{tail:>9.2}x", ratio(rounds, alone, |round| round.middle));
         if has_bar {
             print!("  bar {BAR}x {}", if tail <= BAR { "held" } else { "NOT HELD" });
             is_held &= tail <= BAR;

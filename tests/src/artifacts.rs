@@ -187,6 +187,26 @@ pub fn accepting(class: &str) -> Vec<u8> {
     )
 }
 
+/// A filter of this class that rejects everything, and takes some ten microseconds for each message.
+///
+/// # Panics
+/// Never: its text is a component.
+#[must_use]
+pub fn costly(class: &str) -> Vec<u8> {
+    let ones = 60 * 65536;
+    let judge = format!(
+        "(local $n i32) (local $left i32)
+         (local.set $left (i32.mul (local.tee $n (i32.load offset=4 (local.get 0))) (i32.const 20000)))
+         (loop $again (br_if $again (local.tee $left (i32.sub (local.get $left) (i32.const 1)))))
+         (memory.fill (i32.const {ones}) (i32.const 1) (local.get $n))
+         (i32.store (i32.const 12288) (i32.const 0))
+         (i32.store (i32.const 12292) (i32.const {ones}))
+         (i32.store (i32.const 12296) (local.get $n))
+         (i32.const 12288)"
+    );
+    filter(class, "costly", "[]", &judge, "")
+}
+
 /// A filter of this class that is registered and configured like a good one, and takes compilers long: its
 /// functions hold more values alive, over more branches, than a processor has registers. About a megabyte.
 ///

@@ -33,6 +33,7 @@ use crate::passing::Room;
 use crate::policies::{PolicyOf, TopicPolicies, TopicRule};
 use crate::removal::Removal;
 use crate::retention::{self, Retention};
+use crate::scans::Scans;
 use crate::schemas::Schemas;
 use crate::stats::TopicStats;
 use crate::subscription::{MAX_READ_BYTES, MAX_READ_ENTRIES, Steps};
@@ -177,6 +178,7 @@ impl Broker {
             room: store.room(),
             records,
             bindings,
+            scans: Scans::new(workers.n_threads()),
             workers,
             decoder,
             options,

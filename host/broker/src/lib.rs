@@ -27,6 +27,7 @@ pub mod quarantine;
 pub mod queues;
 mod removal;
 pub mod retention;
+mod scans;
 pub mod schemas;
 pub mod stats;
 pub mod stored;

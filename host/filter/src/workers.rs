@@ -60,6 +60,7 @@ type Next = Option<Job>;
 /// The pool of judging threads. Dropping it waits until they have finished the work in hand, but not for
 /// one that an extension holds.
 pub struct Workers {
+    n_threads: usize,
     /// One for each batch that may wait or run.
     places: Arc<Semaphore>,
     /// By [`Standing`].
@@ -159,7 +160,13 @@ impl Workers {
         });
         // Work that is held keeps its place.
         let places = Arc::new(Semaphore::new(n * (1 + QUEUED_PER_THREAD) + MAX_HELD));
-        Self { places, threads, watch: Some(watch.expect("the system gives a thread")), stop: Some(stop) }
+        let watch = Some(watch.expect("the system gives a thread"));
+        Self { n_threads: n, places, threads, watch, stop: Some(stop) }
+    }
+
+    /// How many threads judge by filters that work.
+    pub fn n_threads(&self) -> usize {
+        self.n_threads
     }
 
     /// How many threads an extension holds at this moment, those that have another in their place included.

@@ -24,6 +24,7 @@ use crate::decoder::{EntryDecoder, Head, OpenedEntry, Piece};
 use crate::error::BrokerError;
 use crate::opened::Sharers;
 use crate::passing::Inbox;
+use crate::scans::Scan;
 
 /// Entries that one read takes; more where filters reject nearly all.
 pub(crate) const MAX_READ_ENTRIES: usize = 256;
@@ -53,6 +54,7 @@ const REST_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct UnderWay {
     pub(super) abandoned: Abandoned,
     pub(super) ahead: Option<Ahead>,
+    pub(super) scan: Scan,
     /// What was read ahead for the next round; empty if that reads by itself.
     entries: Vec<StoredEntry>,
     /// Those of them that are opened.
@@ -98,7 +100,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
         subscription.judged.notify_waiters();
         match work {
             Work::NoTaker => {
-                under_way.ahead = None;
+                (under_way.ahead, under_way.scan) = (None, Scan::default());
                 turns.leave();
                 let rests_at = subscription.window.lock().may_rest().then(|| Instant::now() + REST_AFTER);
                 let comes = match subscription.inbox() {
@@ -142,8 +144,14 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                     wait(&subscription, None, None).await;
                     continue;
                 };
+                subscription
+                    .stop
+                    .run_until_cancelled(under_way.scan.read(subscription.topic.scanned()))
+                    .await;
                 let chain = subscription.chain();
-                match round(&subscription, work, epoch, chain, held, &mut under_way).await {
+                let done = round(&subscription, work, epoch, chain, held, &mut under_way).await;
+                under_way.scan.end_turn();
+                match done {
                     Ok(()) => {}
                     Err(BrokerError::Storage(StoreError::ObjectsBusy)) => {
                         subscription.window.lock().put_down();
@@ -283,6 +291,7 @@ async fn round(
     }
     cursor::before_sending(subscription).await?;
     let kind = subscription.window.lock().kind;
+    let newest = *subscription.topic.last.borrow();
     let (entries, chain, Heads { keys, early, pieces, rests }) =
         match read(subscription, (from, max_entries), known, chain, kind).await? {
             Read::Entries(entries, chain, heads) => {
@@ -325,6 +334,16 @@ async fn round(
     };
     under_way.judged_by = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
     under_way.sharers = chain.is_some().then(|| subscription.topic.sharers.clone());
+    // Filters that may not work have threads of their own.
+    if chain.as_ref().is_none_or(Pinned::is_in_doubt) {
+        under_way.scan = Scan::default();
+    } else {
+        let is_behind = read_to.is_some() && read_to < newest;
+        subscription
+            .stop
+            .run_until_cancelled(under_way.scan.judge(subscription.topic.scanned(), is_behind))
+            .await;
+    }
     let is_to_judge = |task: &Task| matches!(task.want, Want::Judge(_));
     let is_early = |task: &mut Task| early.contains_key(&task.entry.position) && is_to_judge(task);
     let Rests { of: mut rests, pause: until_rest } = rests;
@@ -357,8 +376,9 @@ async fn round(
         Batch::of(judging::pass(tasks))
     } else {
         let whom = if tasks.iter().all(|task| task.was_judged) { For::DeliveryAgain } else { For::Delivery };
+        let ahead_of = read_to.filter(|_| under_way.scan.has_room(&subscription.topic.engine.scans));
         under_way.ahead =
-            read_to.and_then(|last| Ahead::begin(subscription, last, max_entries, held.share()));
+            ahead_of.and_then(|last| Ahead::begin(subscription, last, max_entries, held.share()));
         match judge(subscription, whom, epoch, chain, tasks, under_way).await {
             Some(Ok(batch)) => batch,
             None => {
@@ -373,6 +393,7 @@ async fn round(
             }
         }
     };
+    under_way.scan.judged(batch.judged.len(), batch.took);
     batch.judged.extend(put_off.into_iter().chain(unfinished).chain(known));
     let offers = std::mem::take(&mut batch.offers);
     // Before anybody has what was accepted: who asks then why another one did not come finds it.
@@ -406,7 +427,7 @@ async fn judge(
         if let Some((entry, first)) = witness.as_ref().zip(tasks.first()) {
             judging::hear_witness(worker, &pinned, &known, entry, &first.offered);
         }
-        judging::judge(worker, whom, Some(&pinned), &known, tasks)
+        Batch::timed(|| judging::judge(worker, whom, Some(&pinned), &known, tasks))
     };
     let judging = engine.workers.judge(&chain, begin).await;
     let mut judged = holding::end(subscription, &chain, judging, under_way).await;
@@ -416,7 +437,7 @@ async fn judge(
             return Some(Ok(batch));
         }
         let (pinned, whose) = (chain.clone(), whose.clone());
-        let go_on = move |worker: &mut Worker| batch.go_on(worker, whom, &pinned, &whose);
+        let go_on = move |worker: &mut Worker| Batch::timed(|| batch.go_on(worker, whom, &pinned, &whose));
         let judging = engine.workers.judge(&chain, go_on).await;
         judged = holding::end(subscription, &chain, judging, under_way).await;
     }

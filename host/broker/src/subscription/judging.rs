@@ -48,6 +48,8 @@ pub(crate) struct Batch {
     pub offers: Vec<Offer>,
     /// What was decided, for the record.
     pub pages: Vec<Page>,
+    /// How long it has kept a judging thread.
+    pub took: Duration,
     /// An entry of which a part is judged: [`Batch::go_on`] with it.
     begun: Option<Begun>,
 }
@@ -341,8 +343,16 @@ impl Batch {
             paused: None,
             offers: Vec::new(),
             pages: Vec::new(),
+            took: Duration::ZERO,
             begun: None,
         }
+    }
+
+    /// What a hop comes to, with the time that it took.
+    pub(crate) fn timed(hop: impl FnOnce() -> Self) -> Self {
+        let (began, mut batch) = (Instant::now(), hop());
+        batch.took += began.elapsed();
+        batch
     }
 
     /// Whether an entry of it is judged in part.

@@ -140,6 +140,28 @@ async fn what_is_packed_or_a_batch_is_opened_once_for_all_subscriptions_of_its_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let n_scans = || topic.core().scanned().scans.get();
+    let backlog = || (0..3000).map(|_| single("no"));
+    publish(&topic, backlog().chain([single("hang")]).chain(backlog())).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
+    until(&topic, |_| rig.judged.times("hang") == 1).await;
+    assert_eq!(n_scans(), 1);
+    rig.judged.let_go();
+    assert_eq!(client.read(1).await, ["hang"]);
+    // On a busy machine any batch may take long.
+    for _ in 0..500 {
+        publish(&topic, [single("yes")]).await;
+        assert_eq!(client.read(1).await, ["yes"]);
+        if n_scans() == 0 {
+            return;
+        }
+    }
+    panic!("it has caught up long ago");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_viewed_once_for_all_subscriptions_of_its_topic() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;

@@ -24,6 +24,7 @@ use crate::pace::Pace;
 use crate::passing::{Passing, Room};
 use crate::policies::TopicPolicies;
 use crate::producer::Badge;
+use crate::scans::{Count, Scanned, Scans};
 use crate::schemas::Schemas;
 use crate::subscription::{Ends, Last, SeekTo, Start, Steps, before, next};
 use crate::trouble::Trouble;
@@ -38,6 +39,7 @@ pub(crate) struct Engine {
     pub(crate) records: Records,
     pub(crate) bindings: Arc<Bindings>,
     pub(crate) workers: Arc<Workers>,
+    pub(crate) scans: Scans,
     pub(crate) decoder: Arc<dyn EntryDecoder>,
     pub(crate) options: BrokerOptions,
     pub(crate) offloads: Arc<Offloads>,
@@ -83,6 +85,8 @@ pub(crate) struct Core {
     /// Whether it has ended, and why.
     pub(crate) end: watch::Sender<End>,
     pub(crate) sharers: Sharers,
+    /// See [`Scanned::scans`].
+    pub(super) scans: Count,
     /// What its producers have sent.
     pub(crate) sequences: Sequences,
     pub(super) entries_in: AtomicU64,
@@ -135,6 +139,7 @@ impl Core {
                 core.entries_in.fetch_add(1, Ordering::Relaxed);
                 core.messages_in.fetch_add(u64::from(messages), Ordering::Relaxed);
                 core.bytes_in.fetch_add(size, Ordering::Relaxed);
+                core.scanned().note_message();
                 let before = core.last.send_replace(Some(position));
                 if before.is_some_and(|before| before.ledger != position.ledger) {
                     core.engine.offloads.ledger_closed(&core.name);
@@ -149,6 +154,12 @@ impl Core {
         });
         self.log.append_in(series, self.id, entry, messages, done);
         told
+    }
+
+    /// As those see it who take turns at judging.
+    pub(crate) fn scanned(&self) -> Scanned<'_> {
+        let appended = self.entries_in.load(Ordering::Relaxed);
+        Scanned { all: &self.engine.scans, id: self.id, scans: &self.scans, appended }
     }
 
     /// Runs something that blocks on the disk.
