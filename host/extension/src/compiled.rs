@@ -355,11 +355,14 @@ fn died(status: ExitStatus, complaint: &str) -> NotCompiled {
     const SIGXCPU: i32 = 24;
     match status.signal() {
         Some(SIGXCPU) => NotCompiled::TooLarge(format!("more than {CHILD_CPU_SECONDS} s of processor time")),
-        // What cannot be allocated ends in SIGABRT, a stack that cannot grow in SIGSEGV; SIGKILL is what a
-        // system that has run out of memory sends.
-        Some(SIGABRT | SIGKILL | SIGSEGV) => {
+        // What cannot be allocated ends in SIGABRT, a stack that cannot grow in SIGSEGV.
+        Some(SIGABRT | SIGSEGV) => {
             NotCompiled::TooLarge(format!("more than {} MiB of memory", CHILD_MEMORY >> 20))
         }
+        Some(SIGKILL) => NotCompiled::Failed(
+            "the compiler was killed: by somebody, or by a system that has run out of memory".to_owned(),
+        ),
+        _ if complaint.trim().is_empty() => NotCompiled::Failed(format!("the compiler ended with {status}")),
         _ => NotCompiled::Failed(format!("the compiler ended with {status}: {}", sentence(complaint))),
     }
 }

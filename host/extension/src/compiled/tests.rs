@@ -22,6 +22,7 @@ fn fails(script: &str, timeout: Duration, because: &str) {
 fn each_end_of_a_child_has_its_sentence() {
     fails("echo 'bad magic' >&2; exit 3", CHILD_TIMEOUT, "not a valid component: bad magic");
     fails("kill -ABRT $$", CHILD_TIMEOUT, "more than 1024 MiB of memory");
+    fails("kill -KILL $$", CHILD_TIMEOUT, "the compiler was killed");
     fails("exit 7", CHILD_TIMEOUT, "ended with exit status: 7");
     fails("exec cat < /dev/zero", Duration::from_millis(200), "longer than 0 s");
 }
