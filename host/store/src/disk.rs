@@ -15,6 +15,7 @@ mod reserve;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -347,8 +348,8 @@ impl Disk {
                 return Err(self.refusal());
             };
             let mut batch = engine.batch();
-            let (filled, pieces) = fill(engine, &mut batch)?;
-            self.write(engine, batch, &pieces, durability)
+            let (filled, pieces) = unless_it_panics(|| fill(engine, &mut batch))?;
+            unless_it_panics(|| self.write(engine, batch, &pieces, durability))
                 .inspect_err(|_| self.files.refuse(&pieces))
                 .map(|journal| ((filled, journal), state.failures))
         };
@@ -631,6 +632,12 @@ impl Disk {
         }
         Ok(())
     }
+}
+
+/// A write that panics has failed: if its thread ended, everybody would wait for it for ever.
+fn unless_it_panics<T>(write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    catch_unwind(AssertUnwindSafe(write))
+        .unwrap_or_else(|_logged| Err(std::io::Error::other("a write has panicked").into()))
 }
 
 /// Whether there is room for entries beside the engine's folder. Where that cannot be told, writing will.

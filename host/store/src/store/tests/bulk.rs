@@ -90,6 +90,16 @@ fn when_it_fails_its_topic_goes_on_in_a_new_ledger() {
 }
 
 #[test]
+fn a_write_that_panics_has_failed() {
+    let Stuck { store, end, answers, _folder, .. } = Stuck::new();
+    // It expects to be told.
+    drop(end);
+    assert!(wait(&answers).unwrap_err().to_string().contains("panicked"));
+    append(&store, A, b"a", 1).unwrap();
+    assert_eq!(everything(&store, A).len(), 2);
+}
+
+#[test]
 fn it_is_kept_when_the_writer_fails_meanwhile() {
     let stuck = Stuck::new();
     append(&stuck.store, B, b"behind the first", 1).unwrap();
