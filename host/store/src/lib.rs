@@ -16,6 +16,7 @@
 //! | `log` | the seam's implementation: a queue in front of one writer, reads beside it |
 //! | `room` | room for what waits to be written, for whom publishers wait |
 //! | `traffic` | appends come first on a machine that others have much to do on |
+//! | `neighbours` | which topics have come lately |
 //! | `aside` | threads for work that nobody waits for |
 //! | `writer` | the writing thread: positions, group commit, one fsync a group |
 //! | `disk` | the engine: commit, failure and reopening |
@@ -33,6 +34,7 @@ mod journal;
 mod layout;
 pub mod ledgers;
 mod log;
+mod neighbours;
 pub mod object;
 pub mod offload;
 pub mod quarantine;
@@ -47,6 +49,7 @@ pub use entries::{
 };
 pub use health::Paused;
 pub use ledgers::{LedgerInfo, Roll, Rolling};
+pub use neighbours::Neighbours;
 pub use offload::{Address, Local, Offload, OffloadOptions, Offloaded, ReadFirst};
 pub use quarantine::{MessagePlace, Row, RowChanges, row_key_bytes};
 pub use records::{CursorState, Filtered, Records};

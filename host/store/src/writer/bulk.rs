@@ -10,22 +10,20 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::thread::{Builder, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::{Append, Committed, Placing, Queue, Tails};
 use crate::disk::{Disk, Durability};
 use crate::entries::TopicId;
 use crate::files::WORTH_A_WRITE;
-
-/// Others may come at any moment if they did within this time. If not, the way over another thread is for nobody's good.
-const LATELY: Duration = Duration::from_secs(1);
+use crate::neighbours::Neighbours;
 
 /// The writer's end of it. Dropping it waits for what is under way.
 pub(crate) struct Bulk {
     queue: Arc<Queue>,
     thread: Option<(Sender<Lent>, JoinHandle<()>)>,
-    /// The last topic that had something other than bulk, and when.
-    other: Option<(TopicId, Instant)>,
+    /// Those that had something other than bulk. Without any, the way over another thread is for nobody's good.
+    others: Neighbours,
 }
 
 /// Appends of one topic, and its tail.
@@ -48,17 +46,17 @@ impl Bulk {
             }
         };
         let thread = Builder::new().name("weir-store-bulk".to_owned()).spawn(work)?;
-        Ok(Self { queue, thread: Some((lend, thread)), other: None })
+        Ok(Self { queue, thread: Some((lend, thread)), others: Neighbours::default() })
     }
 
     /// Takes the bulk out of a group that waits for the disk, if others are there who would wait for it.
     pub(super) fn take_from(&mut self, group: &mut Vec<Append>, tails: &Tails) {
-        let bulk = bulk_of(group);
-        if let Some(other) = group.iter().find(|append| Some(append.topic) != bulk) {
-            self.other = Some((other.topic, Instant::now()));
+        let (bulk, now) = (bulk_of(group), Instant::now());
+        for other in group.iter().filter(|append| Some(append.topic) != bulk) {
+            self.others.note(other.topic, now);
         }
         if let Some((topic, tail)) = bulk.and_then(|topic| tails.get_key_value(&topic))
-            && self.other.is_some_and(|(other, at)| other != *topic && at.elapsed() < LATELY)
+            && self.others.are_beside(*topic, now)
             && let Some((lend, _)) = &self.thread
             && self.queue.hold(*topic)
         {
