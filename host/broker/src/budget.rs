@@ -378,6 +378,11 @@ impl Turns {
         None
     }
 
+    /// Whether it stands in a line: what it is given there, others wait for.
+    pub(crate) fn is_in_line(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// Leaves all lines.
     pub(crate) fn leave(&mut self) {
         self.0.clear();

@@ -1,23 +1,27 @@
-//! Filters with much to do leave a processor, and a judging thread, to other topics.
+//! Filters with much to do leave a processor, and a judging thread, to others.
 //!
 //! Giving way in between ([`weir_filter::Courtesy`]) is not enough where they keep every processor busy, and of no use to a message
-//! that waits for a judging thread. So as long as other topics get messages, subscriptions that are behind or whose batches take
-//! long take turns, in one place fewer than there are of those. With nobody else there they have all; as does one that would
-//! not catch up otherwise.
+//! that waits for a judging thread. So as long as other topics get messages, or other subscriptions of their own that keep up,
+//! those that are behind or whose batches take long take turns, in one place fewer than there are of those. With nobody else
+//! there they have all; as does one that would not catch up otherwise.
 //!
 //! Growth: a place in a queue for each of them.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
-use weir_store::TopicId;
+use tokio::time::timeout;
+use weir_store::{Neighbours, TopicId};
 
-/// Others are there if they got a message within this time. And so long it takes to tell who does not catch up.
-const LATELY: Duration = Duration::from_secs(1);
+/// So long it takes to tell who does not catch up.
+const A_WHILE: Duration = Duration::from_secs(1);
+
+/// A read that takes longer waits for a disk or an object store, and needs no place for that.
+const LONGEST_READ: Duration = Duration::from_millis(20);
 
 /// A batch that keeps a judging thread for longer takes long.
 const A_MOMENT: Duration = Duration::from_millis(1);
@@ -38,8 +42,17 @@ pub(crate) struct Scans {
     n_places: usize,
     /// Those who have a turn, or wait for one.
     in_line: Count,
-    /// The last topic without a scan that got a message, and when. Held for moments.
-    other: Mutex<Option<(TopicId, Instant)>>,
+    /// Topics without a scan that got a message. Held for moments.
+    others: Mutex<Neighbours>,
+}
+
+/// Of one topic.
+#[derive(Default)]
+pub(crate) struct TopicScans {
+    /// Its subscriptions whose filters have much to do, and are at it.
+    pub(crate) at_work: Count,
+    /// When another one of its subscriptions last had something beside them. Held for moments.
+    sibling: Mutex<Option<Instant>>,
 }
 
 /// How many hold a clone of what is in it.
@@ -51,8 +64,7 @@ pub(crate) struct Count(Arc<()>);
 pub(crate) struct Scanned<'a> {
     pub(crate) all: &'a Scans,
     pub(crate) id: TopicId,
-    /// Its subscriptions whose filters have much to do.
-    pub(crate) scans: &'a Count,
+    pub(crate) scans: &'a TopicScans,
     /// How many entries it has got so far.
     pub(crate) appended: u64,
 }
@@ -60,7 +72,7 @@ pub(crate) struct Scanned<'a> {
 /// How much the filters of one subscription have to do.
 #[derive(Default)]
 pub(crate) struct Scan {
-    /// Among its topic's, as long as it is much.
+    /// Among its topic's, as long as it is much and it is at it.
     counted: Option<Arc<()>>,
     behind: Option<Behind>,
     /// How many batches in a row took long. One may have only waited for a processor.
@@ -75,6 +87,8 @@ struct Behind {
     appended: u64,
     /// Entries since.
     judged: u64,
+    /// Since when it has nothing to do, or nobody to do it for.
+    rests_since: Option<Instant>,
 }
 
 struct Turn {
@@ -94,41 +108,75 @@ impl Scans {
     pub(crate) fn new(judging_threads: usize) -> Self {
         let n_places = (available_parallelism().map_or(1, usize::from).min(judging_threads) - 1).max(1);
         let places = Arc::new(Semaphore::new(n_places));
-        Self { places, n_places, in_line: Count::default(), other: Mutex::default() }
+        Self { places, n_places, in_line: Count::default(), others: Mutex::default() }
     }
 }
 
 impl Scanned<'_> {
     /// It has got a message.
     pub(crate) fn note_message(self) {
-        if self.scans.get() == 0 {
-            *self.all.other.lock() = Some((self.id, Instant::now()));
+        if self.scans.at_work.get() == 0 {
+            self.all.others.lock().note(self.id, Instant::now());
+        }
+    }
+
+    /// One of its subscriptions that has little to do has something to deliver.
+    fn note_sibling(self) {
+        if self.scans.at_work.get() > 0 {
+            *self.scans.sibling.lock() = Some(Instant::now());
         }
     }
 
     fn has_others_beside(self) -> bool {
-        self.all.other.lock().is_some_and(|(other, at)| other != self.id && at.elapsed() < LATELY)
+        let now = Instant::now();
+        let has_sibling = self.scans.sibling.lock().is_some_and(|at| now < at + Neighbours::LATELY);
+        has_sibling || self.all.others.lock().are_beside(self.id, now)
     }
 }
 
 impl Scan {
-    /// Before a read: who is behind reads in his turn.
-    pub(crate) async fn read(&mut self, topic: Scanned<'_>) {
+    /// Before room is taken for a read: who is behind reads in his turn.
+    pub(crate) async fn before_read(&mut self, topic: Scanned<'_>) {
+        // After a long rest, what has come meanwhile does not tell whether it catches up.
+        self.behind
+            .take_if(|behind| behind.rests_since.take().is_some_and(|since| since.elapsed() >= A_WHILE));
         if self.behind.is_some() {
             self.take_turn(topic).await;
         }
     }
 
-    /// Before what was read is judged; `is_behind`: there was more than one read takes.
-    pub(crate) async fn judge(&mut self, topic: Scanned<'_>, is_behind: bool) {
-        let new = || Behind { since: Instant::now(), appended: topic.appended, judged: 0 };
-        self.behind = is_behind.then(|| self.behind.take().unwrap_or_else(new));
-        if is_behind || self.n_long > 1 {
-            self.counted.get_or_insert_with(|| Arc::clone(&topic.scans.0));
-            self.take_turn(topic).await;
-        } else {
-            (self.counted, self.last_turn) = (None, None);
+    /// Waits for a read; in its turn as long as that is quick.
+    pub(crate) async fn read<T>(&mut self, read: impl Future<Output = T>) -> T {
+        let mut read = pin!(read);
+        if self.turn.is_some()
+            && let Ok(read) = timeout(LONGEST_READ, &mut read).await
+        {
+            return read;
         }
+        self.turn = None;
+        read.await
+    }
+
+    /// New entries were read; `is_behind`: there were more than one read takes.
+    pub(crate) fn note_read(&mut self, topic: Scanned<'_>, is_behind: bool) {
+        let new = || Behind { since: Instant::now(), appended: topic.appended, judged: 0, rests_since: None };
+        self.behind = is_behind.then(|| self.behind.take().unwrap_or_else(new));
+    }
+
+    /// Before what was read is judged.
+    pub(crate) async fn before_judging(&mut self, topic: Scanned<'_>) {
+        if self.behind.is_some() || self.n_long > 1 {
+            self.counted.get_or_insert_with(|| Arc::clone(&topic.scans.at_work.0));
+            self.take_turn(topic).await;
+        } else if (self.counted.take(), self.last_turn.take()) == (None, None) {
+            topic.note_sibling();
+        }
+    }
+
+    /// What was read goes out without a filter.
+    pub(crate) fn unfiltered(&mut self, topic: Scanned<'_>) {
+        *self = Self::default();
+        topic.note_sibling();
     }
 
     /// So many entries have kept a judging thread for so long.
@@ -151,9 +199,17 @@ impl Scan {
         }
     }
 
+    /// It has nothing to do, or nobody to do it for.
+    pub(crate) fn rest(&mut self) {
+        (self.counted, self.turn) = (None, None);
+        if let Some(behind) = &mut self.behind {
+            behind.rests_since.get_or_insert_with(Instant::now);
+        }
+    }
+
     async fn take_turn(&mut self, topic: Scanned<'_>) {
         let is_losing = |behind: &Behind| {
-            behind.since.elapsed() >= LATELY
+            behind.since.elapsed() >= A_WHILE
                 && behind.judged < (topic.appended - behind.appended) * CATCHES_UP
         };
         if self.turn.is_some() || !topic.has_others_beside() || self.behind.as_ref().is_some_and(is_losing) {
@@ -176,67 +232,106 @@ mod tests {
     const LONG: Duration = Duration::from_secs(3600);
     const QUIET: TopicId = TopicId(2);
 
-    fn hot<'a>(all: &'a Scans, scans: &'a Count) -> Scanned<'a> {
+    fn hot<'a>(all: &'a Scans, scans: &'a TopicScans) -> Scanned<'a> {
         Scanned { all, id: TopicId(1), scans, appended: 0 }
     }
 
     /// With one place, and another topic that is there for as long as the test takes.
     fn beside_another() -> Scans {
-        Scans { other: Mutex::new(Some((QUIET, Instant::now() + LONG))), ..Scans::new(2) }
+        let all = Scans::new(2);
+        all.others.lock().note(QUIET, Instant::now() + LONG);
+        all
     }
 
     /// Whether it judges in a turn, which then ends; `None` if it waits for one.
     async fn takes_turn(scan: &mut Scan, topic: Scanned<'_>, is_behind: bool) -> Option<bool> {
-        timeout(Duration::ZERO, scan.judge(topic, is_behind)).await.ok()?;
+        scan.note_read(topic, is_behind);
+        timeout(Duration::ZERO, scan.before_judging(topic)).await.ok()?;
         Some(scan.turn.take().is_some())
     }
 
     #[tokio::test]
-    async fn others_are_topics_without_a_scan_that_got_a_message_lately() {
-        let (all, [of_hot, of_quiet], mut scan) = (Scans::new(2), <[Count; 2]>::default(), Scan::default());
+    async fn others_are_topics_without_a_scan_at_work_that_got_a_message() {
+        let (all, [of_hot, of_other]) = (Scans::new(2), <[TopicScans; 2]>::default());
+        let [mut scan, mut others] = <[Scan; 2]>::default();
         let hot = hot(&all, &of_hot);
+        let other = Scanned { id: QUIET, scans: &of_other, ..hot };
+        takes_turn(&mut others, other, true).await;
         hot.note_message();
+        other.note_message();
         assert_eq!(takes_turn(&mut scan, hot, true).await, Some(false));
-        Scanned { id: QUIET, scans: &of_quiet, ..hot }.note_message();
-        hot.note_message();
-        let (other, at) = all.other.lock().unwrap();
-        assert_eq!(other, QUIET);
-        *all.other.lock() = Some((other, at - LATELY));
-        assert_eq!(takes_turn(&mut scan, hot, true).await, Some(false));
+        others.rest();
+        other.note_message();
+        assert_eq!(takes_turn(&mut scan, hot, true).await, Some(true));
+    }
+
+    #[tokio::test]
+    async fn others_are_siblings_that_keep_up() {
+        for is_filtered in [true, false] {
+            let (all, scans) = (Scans::new(2), TopicScans::default());
+            let (topic, [mut scan, mut sibling]) = (hot(&all, &scans), <[Scan; 2]>::default());
+            for is_behind in [true, true, false] {
+                takes_turn(&mut sibling, topic, is_behind).await;
+                assert_eq!(takes_turn(&mut scan, topic, true).await, Some(false));
+            }
+            if is_filtered {
+                sibling.before_judging(topic).await
+            } else {
+                sibling.unfiltered(topic)
+            }
+            assert_eq!(takes_turn(&mut scan, topic, true).await, Some(true));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_that_waits_keeps_no_place() {
+        let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
+        scan.note_read(hot(&all, &scans), true);
+        scan.before_read(hot(&all, &scans)).await;
+        assert_eq!(scan.read(async { all.places.available_permits() }).await, 0);
+        drop(timeout(A_WHILE * 60, scan.read(all.places.acquire())).await.unwrap());
     }
 
     #[tokio::test]
     async fn who_keeps_up_takes_turns_after_two_long_batches() {
-        let (all, scans, mut scan) = (beside_another(), Count::default(), Scan::default());
+        let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         for (took, takes) in [(LONG, false), (LONG, true), (A_MOMENT, false)] {
             scan.judged(1, took);
             assert_eq!(takes_turn(&mut scan, hot(&all, &scans), false).await, Some(takes));
-            assert_eq!(scans.get(), usize::from(takes));
+            assert_eq!(scans.at_work.get(), usize::from(takes));
         }
     }
 
     #[tokio::test]
     async fn who_would_not_catch_up_takes_no_turns() {
-        let (all, scans, mut scan) = (beside_another(), Count::default(), Scan::default());
+        let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         assert_eq!(takes_turn(&mut scan, hot(&all, &scans), true).await, Some(true));
-        scan.behind.as_mut().unwrap().since -= LATELY;
+        scan.behind.as_mut().unwrap().since -= A_WHILE;
         scan.judged(100, LONG);
         for (appended, takes) in [(50, true), (51, false)] {
             let topic = Scanned { appended, ..hot(&all, &scans) };
+            assert_eq!(takes_turn(&mut scan, topic, true).await, Some(takes));
+        }
+        // A consumer that runs out of permits does not make that forgotten; one that was away does.
+        let topic = Scanned { appended: 51, ..hot(&all, &scans) };
+        for (rested, takes) in [(Instant::now() + LONG, false), (Instant::now() - A_WHILE, true)] {
+            scan.rest();
+            scan.behind.as_mut().unwrap().rests_since = Some(rested);
+            scan.before_read(topic).await;
             assert_eq!(takes_turn(&mut scan, topic, true).await, Some(takes));
         }
     }
 
     #[tokio::test]
     async fn a_place_is_waited_for_as_long_as_is_fair() {
-        let (all, scans) = (beside_another(), Count::default());
+        let (all, scans) = (beside_another(), TopicScans::default());
         let topic = hot(&all, &scans);
         let [mut slow, mut other, mut quick] =
             [LONG, LONG, A_MOMENT].map(|took| Scan { last_turn: Some(took), ..Scan::default() });
-        slow.judge(topic, true).await;
+        slow.take_turn(topic).await;
         assert!(!slow.has_room(&all));
         assert_eq!(takes_turn(&mut other, topic, true).await, None);
-        quick.judge(topic, true).await;
+        quick.take_turn(topic).await;
         slow.end_turn();
         assert_eq!(takes_turn(&mut other, topic, true).await, Some(true));
     }

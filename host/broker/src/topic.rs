@@ -24,7 +24,7 @@ use crate::error::BrokerError;
 use crate::figures::{Figures, Filtered};
 use crate::opened::Sharers;
 use crate::passing::Passing;
-use crate::scans::Count;
+use crate::scans::TopicScans;
 use crate::stats::{TopicStats, average_size};
 use crate::subscription::{MAX_CLIENT_NAME_BYTES, SeekTo, Subscription, read_properties};
 use crate::viewing::{Replay, Whose};
@@ -92,7 +92,7 @@ impl Topic {
             last: watch::Sender::new(last),
             end: watch::Sender::new(End::Open),
             sharers: Sharers::default(),
-            scans: Count::default(),
+            scans: TopicScans::default(),
             sequences: Sequences::default(),
             entries_in: AtomicU64::new(0),
             messages_in: AtomicU64::new(0),

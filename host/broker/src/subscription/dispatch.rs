@@ -53,8 +53,8 @@ const REST_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct UnderWay {
     pub(super) abandoned: Abandoned,
-    pub(super) ahead: Option<Ahead>,
-    pub(super) scan: Scan,
+    ahead: Option<Ahead>,
+    scan: Scan,
     /// What was read ahead for the next round; empty if that reads by itself.
     entries: Vec<StoredEntry>,
     /// Those of them that are opened.
@@ -63,6 +63,14 @@ pub(super) struct UnderWay {
     judged_by: Option<Arc<[FilterVersion]>>,
     /// Tells the topic that something did.
     sharers: Option<Sharers>,
+}
+
+impl UnderWay {
+    /// There is nothing to do for now: it holds nothing that others may wait for.
+    pub(super) fn rest(&mut self) {
+        self.ahead = None;
+        self.scan.rest();
+    }
 }
 
 /// Runs until the subscription stops.
@@ -100,7 +108,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
         subscription.judged.notify_waiters();
         match work {
             Work::NoTaker => {
-                (under_way.ahead, under_way.scan) = (None, Scan::default());
+                under_way.rest();
                 turns.leave();
                 let rests_at = subscription.window.lock().may_rest().then(|| Instant::now() + REST_AFTER);
                 let comes = match subscription.inbox() {
@@ -119,13 +127,17 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 }
             }
             Work::Idle { until } => {
-                under_way.ahead = None;
+                under_way.rest();
                 turns.leave();
                 let poll = looks_out.then(|| Instant::now() + PAUSE_POLL);
                 let until = until.into_iter().chain(poll).min();
                 wait(&subscription, Some(&mut last), until).await;
             }
             Work::Read { .. } | Work::Replay { .. } => {
+                if !turns.is_in_line() {
+                    let turn = under_way.scan.before_read(subscription.topic.scanned());
+                    subscription.stop.run_until_cancelled(turn).await;
+                }
                 let ahead = match under_way.ahead.take().filter(|ahead| ahead.suits(&work, &shares)) {
                     Some(ahead) => ahead.end().await,
                     None => None,
@@ -140,14 +152,11 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 };
                 let Some(held) = held else {
                     // Who stands in line holds nothing that others wait for.
+                    under_way.rest();
                     subscription.window.lock().put_down();
                     wait(&subscription, None, None).await;
                     continue;
                 };
-                subscription
-                    .stop
-                    .run_until_cancelled(under_way.scan.read(subscription.topic.scanned()))
-                    .await;
                 let chain = subscription.chain();
                 let done = round(&subscription, work, epoch, chain, held, &mut under_way).await;
                 under_way.scan.end_turn();
@@ -289,11 +298,11 @@ async fn round(
     if chain.is_some() {
         subscription.window.lock().note_filters();
     }
-    cursor::before_sending(subscription).await?;
+    under_way.scan.read(cursor::before_sending(subscription)).await?;
     let kind = subscription.window.lock().kind;
     let newest = *subscription.topic.last.borrow();
     let (entries, chain, Heads { keys, early, pieces, rests }) =
-        match read(subscription, (from, max_entries), known, chain, kind).await? {
+        match under_way.scan.read(read(subscription, (from, max_entries), known, chain, kind)).await? {
             Read::Entries(entries, chain, heads) => {
                 (entries, chain.map(|chain| chain.without(under_way.abandoned.filter())), heads)
             }
@@ -334,15 +343,17 @@ async fn round(
     };
     under_way.judged_by = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
     under_way.sharers = chain.is_some().then(|| subscription.topic.sharers.clone());
-    // Filters that may not work have threads of their own.
-    if chain.as_ref().is_none_or(Pinned::is_in_doubt) {
-        under_way.scan = Scan::default();
-    } else {
-        let is_behind = read_to.is_some() && read_to < newest;
-        subscription
-            .stop
-            .run_until_cancelled(under_way.scan.judge(subscription.topic.scanned(), is_behind))
-            .await;
+    let topic = subscription.topic.scanned();
+    match &chain {
+        None => under_way.scan.unfiltered(topic),
+        // Filters that may not work have threads of their own.
+        Some(chain) if chain.is_in_doubt() => under_way.scan = Scan::default(),
+        Some(_) => {
+            if !replay {
+                under_way.scan.note_read(topic, read_to.is_some() && read_to < newest);
+            }
+            subscription.stop.run_until_cancelled(under_way.scan.before_judging(topic)).await;
+        }
     }
     let is_to_judge = |task: &Task| matches!(task.want, Want::Judge(_));
     let is_early = |task: &mut Task| early.contains_key(&task.entry.position) && is_to_judge(task);
@@ -400,6 +411,7 @@ async fn round(
     subscription.decided(std::mem::take(&mut batch.pages));
     take_up(subscription, epoch, batch, &positions, read_to, &mut held);
     offers.into_iter().for_each(|offer| offer.make(subscription.whose()));
+    under_way.scan.end_turn();
     // A filter may have kept something back for the first time.
     cursor::before_sending(subscription).await.inspect_err(|_| subscription.window.lock().put_down())
 }

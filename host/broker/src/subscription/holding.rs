@@ -12,7 +12,6 @@ use weir_filter::{Judging, OnFailure, Panicked, Pinned};
 use super::Subscription;
 use super::dispatch::{PAUSE_POLL, UnderWay};
 use super::judging::Batch;
-use crate::scans::Scan;
 
 /// A batch that nobody waits for any more, and the filter that has it, by its id: until it gives it back, it gets no
 /// other one of this subscription.
@@ -45,8 +44,7 @@ pub(super) async fn end(
         Ok(end) => return Some(end),
         Err(held) => held,
     };
-    // Others may wait for the room, and for the place.
-    (under_way.ahead, under_way.scan) = (None, Scan::default());
+    under_way.rest();
     let filter = held.filter();
     while still_judges(subscription, filter.id()).await {
         let reason = chain.is_held_up(filter).to_string();

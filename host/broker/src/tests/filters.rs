@@ -142,7 +142,7 @@ async fn what_is_packed_or_a_batch_is_opened_once_for_all_subscriptions_of_its_t
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
-    let n_scans = || topic.core().scanned().scans.get();
+    let n_scans = || topic.core().scanned().scans.at_work.get();
     let backlog = || (0..3000).map(|_| single("no"));
     publish(&topic, backlog().chain([single("hang")]).chain(backlog())).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
@@ -150,15 +150,7 @@ async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
     assert_eq!(n_scans(), 1);
     rig.judged.let_go();
     assert_eq!(client.read(1).await, ["hang"]);
-    // On a busy machine any batch may take long.
-    for _ in 0..500 {
-        publish(&topic, [single("yes")]).await;
-        assert_eq!(client.read(1).await, ["yes"]);
-        if n_scans() == 0 {
-            return;
-        }
-    }
-    panic!("it has caught up long ago");
+    until(&topic, |_| n_scans() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -381,6 +373,17 @@ async fn withhold_tries_again_and_never_acknowledges() {
     let FilterStats { processed, accepted, withheld_attempts, .. } = stats.filter;
     assert_eq!(processed, accepted + withheld_attempts);
     assert!(stats.filter.last_failure.unwrap().contains("test.Words"));
+}
+
+/// Case B12. A busy machine makes pauses longer, never shorter.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_withheld_is_tried_after_growing_pauses() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    publish(&topic, [single("bad")]).await;
+    let begun = std::time::Instant::now();
+    let _client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    until(&topic, |stats| stats.filter.withheld_attempts >= 6).await;
+    assert!(begun.elapsed() >= PAUSE * (1 + 2 + 4 + 4 + 4), "{:?}", begun.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -629,6 +632,24 @@ async fn a_slow_filter_lets_others_have_their_turn() {
     publish(&quick, [single("a")]).await;
     let mut second = Client::new(&quick, SubscriptionType::Exclusive, 10).await;
     assert_eq!(second.read(1).await, ["a"]);
+    assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_scan_lets_a_sibling_have_its_turn() {
+    let rig = Rig::with_one_thread().await;
+    let topic = rig.topic("t").await;
+    let of_all = Binding { subscription: None, ..binding("t", "test.Words", OnFailure::Withhold) };
+    rig.broker.put_binding(of_all).await.unwrap();
+    // Half a minute's work.
+    publish(&topic, (0..3000).map(|n| single(&format!("slow{n}")))).await;
+    let mut scanning = Client::new(&topic, SubscriptionType::Exclusive, 10_000).await;
+    assert_eq!(scanning.read(1).await, ["slow0"]);
+    let (subscription, start) = ("sibling".to_owned(), Start::Latest);
+    let latest = ConsumerOptions { subscription, start, ..options(SubscriptionType::Exclusive) };
+    let mut sibling = Client::with(&topic, latest, 10).await;
+    publish(&topic, [single("a")]).await;
+    assert_eq!(sibling.read(1).await, ["a"]);
     assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others");
 }
 

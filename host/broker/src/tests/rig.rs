@@ -36,7 +36,7 @@ const TOO_MANY: usize = 20;
 
 /// How long `later…` is put off, and the first pause of what is withheld.
 const PAUSE_MILLIS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(PAUSE_MILLIS as u64);
+pub(super) const PAUSE: Duration = Duration::from_millis(PAUSE_MILLIS as u64);
 
 /// Where ledgers are offloaded to, beside the store's files.
 pub(super) const OBJECTS: &str = "objects";

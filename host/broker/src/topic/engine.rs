@@ -24,7 +24,7 @@ use crate::pace::Pace;
 use crate::passing::{Passing, Room};
 use crate::policies::TopicPolicies;
 use crate::producer::Badge;
-use crate::scans::{Count, Scanned, Scans};
+use crate::scans::{Scanned, Scans, TopicScans};
 use crate::schemas::Schemas;
 use crate::subscription::{Ends, Last, SeekTo, Start, Steps, before, next};
 use crate::trouble::Trouble;
@@ -85,8 +85,7 @@ pub(crate) struct Core {
     /// Whether it has ended, and why.
     pub(crate) end: watch::Sender<End>,
     pub(crate) sharers: Sharers,
-    /// See [`Scanned::scans`].
-    pub(super) scans: Count,
+    pub(super) scans: TopicScans,
     /// What its producers have sent.
     pub(crate) sequences: Sequences,
     pub(super) entries_in: AtomicU64,
