@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::time::{ClockId, clock_gettime};
@@ -34,6 +34,11 @@ fn told(loaded: &dyn Loaded, what: &[&str]) -> Result<Vec<Verdict>, crate::Broke
         messages.row().property("do", what);
     }
     judge(&mut *filter, &messages)
+}
+
+/// How long this thread has run.
+fn ran() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap()
 }
 
 #[track_caller]
@@ -138,18 +143,16 @@ fn an_endless_loop_ends_at_its_deadline_whatever_the_batch() {
     let loaded = misbehaving(&bench, LIMITS);
     let mut batch = vec!["accept"; 1000];
     batch.push("loop");
-    let begun = Instant::now();
+    let before = ran();
     assert_eq!(told(&*loaded, &batch).unwrap_err().kind, BrokeKind::Deadline);
-    // 50 ms and 500 ms; the rest is for a machine that is busy.
-    assert!(begun.elapsed() > Duration::from_millis(500), "{:?}", begun.elapsed());
-    assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
+    // 50 ms and 500 ms; the rest of case B27's second is for a ticker that waits for a processor.
+    assert!((550..1050).contains(&(ran() - before).as_millis()), "{:?}", ran() - before);
 }
 
 #[test]
 fn a_deadline_is_of_the_time_that_a_call_has_run() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, LIMITS);
-    let ran = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
     let call = || {
         let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
         let mut messages = Messages::new(fields);

@@ -35,6 +35,23 @@ pub(super) struct Ticker {
     thread: Option<JoinHandle<()>>,
 }
 
+/// How quickly epochs follow each other.
+#[derive(Default)]
+struct Pace {
+    /// [`LONG_LOOKS`] when it was last asked.
+    long_looks: u64,
+    quick_until: Option<Instant>,
+}
+
+impl Pace {
+    fn until_next(&mut self, now: Instant, looks: u64) -> Duration {
+        if std::mem::replace(&mut self.long_looks, looks) != looks {
+            self.quick_until = Some(now + QUICK_FOR);
+        }
+        if Some(now) < self.quick_until { BETWEEN_TIMED_OFFERS } else { TICK }
+    }
+}
+
 impl Ticker {
     pub(super) fn start(engines: Vec<Engine>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
@@ -42,17 +59,14 @@ impl Ticker {
         let thread = std::thread::Builder::new()
             .name("weir-epoch".into())
             .spawn(move || {
-                let (mut settled, mut quick_until, mut long_looks) = (Instant::now(), Instant::now(), 0);
+                let (mut settled, mut pace) = (Instant::now(), Pace::default());
                 while !stopped.load(Ordering::Relaxed) {
-                    let (now, looks) = (Instant::now(), LONG_LOOKS.load(Ordering::Relaxed));
-                    if std::mem::replace(&mut long_looks, looks) != looks {
-                        quick_until = now + QUICK_FOR;
-                    }
+                    let now = Instant::now();
                     if now >= settled + SETTLE {
                         settled = now;
                         said::settle();
                     }
-                    std::thread::park_timeout(if now < quick_until { BETWEEN_TIMED_OFFERS } else { TICK });
+                    std::thread::park_timeout(pace.until_next(now, LONG_LOOKS.load(Ordering::Relaxed)));
                     engines.iter().for_each(Engine::increment_epoch);
                 }
             })
@@ -134,5 +148,29 @@ impl Drop for Ticker {
                 tracing::error!("the epoch thread panicked; calls of extensions were not ended");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn epochs_are_quick_for_a_while_after_a_long_call_has_looked() {
+        let (mut pace, now) = (Pace::default(), Instant::now());
+        assert_eq!(pace.until_next(now, 0), TICK);
+        for (later, pause) in
+            [(Duration::ZERO, BETWEEN_TIMED_OFFERS), (TICK, BETWEEN_TIMED_OFFERS), (QUICK_FOR, TICK)]
+        {
+            assert_eq!(pace.until_next(now + later, 1), pause);
+        }
+    }
+
+    #[test]
+    fn a_long_call_says_so_before_its_deadline() {
+        let before = LONG_LOOKS.load(Ordering::Relaxed);
+        let mut allowance = Allowance { deadline: Duration::from_millis(50), ..Allowance::default() };
+        while allowance.check().is_ok() {}
+        assert!(LONG_LOOKS.load(Ordering::Relaxed) > before);
     }
 }
