@@ -22,7 +22,7 @@ mod describe;
 mod sniff;
 
 pub(crate) use describe::fields_of;
-pub(crate) use sniff::sniff;
+pub(crate) use sniff::{CUT, sniff};
 
 /// What an artifact says of itself.
 #[derive(Clone, Debug)]

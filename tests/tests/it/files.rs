@@ -174,8 +174,9 @@ fn check_slow_copy(form: Form) {
     weir.wait_in_force(CLASS, &even);
     assert_eq!(probe.accepted(), 2);
     let log = weir.log();
-    let tries = log.iter().filter(|line| line.contains("file refused")).count();
-    assert!(tries <= pieces.len(), "no storm of errors: {log:#?}");
+    let told = |what| log.iter().filter(|line| line.contains(what)).count();
+    assert_eq!(told("file pending until it is whole"), 1, "{log:#?}");
+    assert!(told("file refused") <= 1, "it may have been found empty, and that is all: {log:#?}");
 }
 
 #[test]

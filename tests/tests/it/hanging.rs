@@ -61,6 +61,13 @@ fn until_no_backlog(weir: &Weir, topic: &str) {
     });
 }
 
+fn until_logged(weir: &Weir, text: &str) {
+    wait::until(text, || {
+        let log = weir.log();
+        if log.iter().any(|line| line.contains(text)) { Ok(()) } else { Err(log.join("\n")) }
+    });
+}
+
 #[test]
 fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
     let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
@@ -120,15 +127,32 @@ fn a_configuration_changed_while_a_call_takes_long_is_for_the_next_one() {
     for round in 0..5 {
         let text = format!("round {round}");
         client.publish_with(&[("do", "compare"), ("ms", "200"), ("text", &text)]);
-        wait::until("the call to begin", || {
-            let log = weir.log();
-            let begun = log.iter().any(|line| line.contains(&format!("told to compare {text}")));
-            if begun { Ok(()) } else { Err(log.join("\n")) }
-        });
+        until_logged(&weir, &format!("told to compare {text}"));
         configure(&format!("round {}", round + 1));
         // What the one before wanted is wanted no more.
         client.publish_with(&[("do", "compare"), ("ms", "0"), ("text", &text)]);
         assert_eq!(client.receive(), 2 * round);
+    }
+    until_no_backlog(&weir, "slow");
+}
+
+/// Case B24: a call ends on the version with which it began, and the next message is judged by the new one.
+#[test]
+fn a_version_that_comes_while_a_call_takes_long_is_for_the_next_one() {
+    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
+    let weir = Home::new().set("plugins.poll=100ms").start();
+    weir.home().drop_file("misbehaving.so", &library);
+    weir.wait_in_force(CLASS, &library);
+    weir.bind(&name("slow"), "s", CLASS, &Value::Null, "withhold");
+    let mut client = Client::new(&weir, "slow");
+    for round in 0..3 {
+        // The library rejects both messages of a round; the component accepts both.
+        client.publish_with(&[("do", "compare"), ("ms", "1000"), ("text", &round.to_string())]);
+        until_logged(&weir, &format!("told to compare {round}"));
+        let _ = weir.register(CLASS, &artifacts::salted(&artifacts::accepting(CLASS), round)).ok();
+        client.publish("reject");
+        assert_eq!(client.receive(), 2 * round + 1);
+        assert!(weir.command(&["extension", "rollback", CLASS]).status.success());
     }
     until_no_backlog(&weir, "slow");
 }

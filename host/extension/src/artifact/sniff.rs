@@ -7,6 +7,9 @@ use crate::extensions::Form;
 #[cfg(test)]
 mod tests;
 
+/// How each sentence begins that is about an artifact without its end.
+pub(crate) const CUT: &str = "it is cut";
+
 /// Which form the bytes have.
 ///
 /// # Errors
@@ -50,7 +53,7 @@ fn wasm(len: usize, rest: &[u8]) -> Result<Form, OpenError> {
         [0x0d, 0, 1, 0, sections @ ..] => match cut(sections) {
             None => Ok(Form::Component),
             Some(missing) => Err(OpenError(format!(
-                "it is cut: it ends at byte {len}, and its last section at byte {}", len as u64 + missing
+                "{CUT}: it ends at byte {len}, and its last section at byte {}", len as u64 + missing
             ))),
         },
         [1, 0, 0, 0, ..] => Err(OpenError(
@@ -60,7 +63,7 @@ fn wasm(len: usize, rest: &[u8]) -> Result<Form, OpenError> {
         [a, b, c, d, ..] => Err(OpenError(format!(
             "it is WebAssembly of version {a:02x} {b:02x} {c:02x} {d:02x}; expected a component, 0d 00 01 00"
         ))),
-        _ => Err(OpenError(format!("it is cut: a WebAssembly file that ends at byte {len}"))),
+        _ => Err(OpenError(format!("{CUT}: a WebAssembly file that ends at byte {len}"))),
     }
 }
 
@@ -113,7 +116,7 @@ const ELF_HEADER: u64 = 64;
 fn elf(bytes: &[u8]) -> Result<Form, OpenError> {
     let u16_at = |at: usize| Some(u16::from_le_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     let u64_at = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-    let short = || OpenError(format!("it is cut: an ELF file that ends at byte {}", bytes.len()));
+    let short = || OpenError(format!("{CUT}: an ELF file that ends at byte {}", bytes.len()));
     let refuse = |what: String| Err(OpenError(what));
     let (Some(kind), Some(machine)) = (u16_at(16), u16_at(18)) else { return Err(short()) };
     if bytes[4] != 2 || bytes[5] != 1 || machine != MACHINE {
@@ -136,7 +139,7 @@ fn elf(bytes: &[u8]) -> Result<Form, OpenError> {
     // Linkers put the section headers last, so a file that holds them is whole.
     let end = sections.saturating_add(u64::from(size) * u64::from(count)).max(ELF_HEADER);
     if end > bytes.len() as u64 {
-        return refuse(format!("it is cut: it ends at byte {}, and its headers at byte {end}", bytes.len()));
+        return refuse(format!("{CUT}: it ends at byte {}, and its headers at byte {end}", bytes.len()));
     }
     Ok(Form::Native)
 }

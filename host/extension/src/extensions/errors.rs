@@ -200,6 +200,11 @@ impl RegisterError {
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Read(_) | Self::Store(_))
     }
+
+    /// Whether it is the beginning of an artifact, of which the rest may be still to come.
+    pub(super) fn is_cut(&self) -> bool {
+        matches!(self, Self::NotAnArtifact(what) if what.starts_with(crate::artifact::CUT))
+    }
 }
 
 /// Why a configuration was not taken. The one in force is untouched.

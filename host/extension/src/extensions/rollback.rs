@@ -155,7 +155,8 @@ impl Extensions {
                 let reason = format!("version {} was taken back: {reason}", rolled_back.from_version);
                 let file = RefusedFile { path: path.clone(), class: Some(class.clone()), reason, since: now };
                 let sha256 = Some(rolled_back.from_sha256.clone());
-                refused.insert(path.clone(), Refused { file, sha256, depends: true, over: None });
+                refused
+                    .insert(path.clone(), Refused { file, sha256, depends: true, over: None, is_cut: false });
             }
         }
         if let Err(error) = door.store.write_files(&books.files, &books.conflicting) {

@@ -86,6 +86,23 @@ fn each_way_to_replace_a_file_is_one_reload() {
     });
 }
 
+/// Case B22: between file systems a move is a copy, in place of a file that is removed first.
+#[test]
+fn a_file_from_another_file_system_is_one_reload() {
+    both(|options| {
+        let (watched, elsewhere) = (Watched::new(options), tempfile::tempdir_in("/dev/shm").unwrap());
+        for version in ["1", "2"] {
+            let file = elsewhere.path().join("f.wasm");
+            fs::write(&file, component("demo.F", version)).unwrap();
+            let moved = std::process::Command::new("mv").arg(file).arg(watched.bench.plugins()).status();
+            assert!(moved.unwrap().success());
+            watched.until(Some(version));
+        }
+        watched.watcher.rescan();
+        assert_eq!(watched.opened(), 2);
+    });
+}
+
 /// Who copies a file in again wants it in force; who removed its class and starts weir again does not.
 #[test]
 fn a_removed_class_comes_back_when_its_file_is_written_anew() {

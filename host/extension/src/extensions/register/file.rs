@@ -25,6 +25,8 @@ pub(in crate::extensions) struct Refused {
     pub depends: bool,
     /// What was asked of it that it is not.
     pub over: Option<Over>,
+    /// Its end is missing.
+    pub is_cut: bool,
 }
 
 /// What is asked of an artifact beyond being right in itself.
@@ -74,8 +76,11 @@ impl Extensions {
                 let known = books.refused.get(path).filter(|_| depends || error.may_pass()).filter(is_same);
                 let waits_since = known.map(|known| known.file.since);
                 let told = matches!(error, RegisterError::TakenBack { .. });
-                if told || waits_since.is_some() {
+                let still_grows = error.is_cut() && books.refused.get(path).is_some_and(|known| known.is_cut);
+                if told || waits_since.is_some() || still_grows {
                     debug!(path = %path.display(), %reason, "file not taken");
+                } else if error.is_cut() {
+                    warn!(path = %path.display(), %reason, "file pending until it is whole{}", self.stays(key.as_ref()));
                 } else {
                     warn!(path = %path.display(), %reason, "file refused{}", self.stays(key.as_ref()));
                 }
@@ -95,7 +100,9 @@ impl Extensions {
                     RegisterError::ConfigRefused { .. } => Some(Over::Configuration),
                     _ => None,
                 };
-                books.refused.insert(path.to_owned(), Refused { file, sha256, depends, over });
+                books
+                    .refused
+                    .insert(path.to_owned(), Refused { file, sha256, depends, over, is_cut: error.is_cut() });
                 // It brings its class no more: another file that was refused for its sake may.
                 let others = books.refused.iter().any(|(other, refused)| refused.depends && other != path);
                 if waits_since.is_none() && others && books.files.contains_key(path) {
