@@ -85,7 +85,7 @@ class Client:
 
     def consume(self, given, properties):
         """A consumer of a topic or a pattern, from the beginning."""
-        if "retries" in given:
+        if "retries" in given or "receipts" in given:
             return "unable"
         hashes = None
         if "hashes" in given:

@@ -6,11 +6,11 @@
 //!
 //! | verb | fields | does |
 //! | --- | --- | --- |
-//! | `produce` | `topic`, `name`, `batch`, `compression`, `access` (Java's word), `chunked`, `schema` | opens a producer |
+//! | `produce` | `topic`, `name`, `batch`, `compression`, `access` (Java's word), `chunked`, `schema`, `encrypted` (Java only) | opens a producer |
 //! | `turn` | `within` (ms) | has a producer that waits until it is alone (Java only) |
 //! | `send` | `payload`, `key`, `delay` (ms), `sequence` (id), properties | sends, and does not wait |
 //! | `flush` | | waits until all that was sent is acknowledged |
-//! | `consume` | `topic` or `pattern` (with `mode`: Java's word, Java only), `subscription`, `type`, `batch-index`, `dead-letters`, `retries`, `patience` (ms), `hashes` (as in `0-9`), properties | subscribes from the beginning |
+//! | `consume` | `topic` or `pattern` (with `mode`: Java's word, Java only), `subscription`, `type`, `batch-index`, `receipts`, `encrypted` (Java only), `dead-letters`, `retries`, `patience` (ms), `hashes` (as in `0-9`), properties | subscribes from the beginning |
 //! | `read`, `more` | `topic` | opens a reader; asks it whether something is to come |
 //! | `receive` | `within` (ms) | the next message of a consumer or reader |
 //! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload` | of a message that was received |

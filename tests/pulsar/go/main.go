@@ -206,6 +206,7 @@ func consume(r request) (string, error) {
 		SubscriptionInitialPosition:    pulsar.SubscriptionPositionEarliest,
 		NackRedeliveryDelay:            100 * time.Millisecond,
 		EnableBatchIndexAcknowledgment: r.given["batch-index"] != "",
+		AckWithResponse:                r.given["receipts"] != "",
 		Properties:                     r.properties,
 		RetryEnable:                    r.given["retries"] != "",
 	}

@@ -1,7 +1,12 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
+import java.io.StringWriter;
 import java.nio.charset.StandardCharsets;
+import java.security.Key;
+import java.security.KeyPair;
+import java.security.KeyPairGenerator;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -26,6 +31,7 @@ import org.apache.pulsar.client.api.Schema;
 import org.apache.pulsar.client.api.SubscriptionInitialPosition;
 import org.apache.pulsar.client.api.SubscriptionType;
 import org.apache.pulsar.client.api.TypedMessageBuilder;
+import org.bouncycastle.openssl.jcajce.JcaPEMWriter;
 
 /** The stock Java client, told what to do by lines: `tests/src/stock.rs` says which. */
 public class Client {
@@ -41,6 +47,7 @@ public class Client {
 
     static String url;
     static PulsarClient client;
+    static KeyPair keys;
     static final Map<String, Producer<byte[]>> PRODUCERS = new HashMap<>();
     static final Map<String, CompletableFuture<Producer<byte[]>>> WAITING = new HashMap<>();
     static final Map<String, Consumer<byte[]>> CONSUMERS = new HashMap<>();
@@ -178,12 +185,33 @@ public class Client {
         if (given.containsKey("name")) {
             producer.producerName(given.get("name"));
         }
+        if (given.containsKey("encrypted")) {
+            producer.addEncryptionKey("key").defaultCryptoKeyReader(address(keys().getPublic()));
+        }
         producer.enableChunking(given.containsKey("chunked"));
         if ("WaitForExclusive".equals(given.get("access"))) {
             WAITING.put(name, producer.createAsync());
         } else {
             PRODUCERS.put(name, producer.create());
         }
+    }
+
+    /** One pair for all producers and consumers of this process. */
+    static KeyPair keys() throws Exception {
+        if (keys == null) {
+            keys = KeyPairGenerator.getInstance("RSA").generateKeyPair();
+        }
+        return keys;
+    }
+
+    /** A key as the client takes one that lies in no file. */
+    static String address(Key key) throws Exception {
+        StringWriter text = new StringWriter();
+        try (JcaPEMWriter pem = new JcaPEMWriter(text)) {
+            pem.writeObject(key);
+        }
+        byte[] bytes = text.toString().getBytes(StandardCharsets.UTF_8);
+        return "data:application/x-pem-file;base64," + Base64.getEncoder().encodeToString(bytes);
     }
 
     /** Old clients do not have all of them. */
@@ -201,7 +229,11 @@ public class Client {
             .subscriptionInitialPosition(SubscriptionInitialPosition.Earliest)
             .negativeAckRedeliveryDelay(100, TimeUnit.MILLISECONDS)
             .enableBatchIndexAcknowledgment(given.containsKey("batch-index"))
+            .isAckReceiptEnabled(given.containsKey("receipts"))
             .properties(properties);
+        if (given.containsKey("encrypted")) {
+            consumer.defaultCryptoKeyReader(address(keys().getPrivate()));
+        }
         switch (given.getOrDefault("type", "exclusive")) {
             case "shared":
                 consumer.subscriptionType(SubscriptionType.Shared);

@@ -16,6 +16,12 @@
       <artifactId>pulsar-client-admin</artifactId>
       <version>${pulsar}</version>
     </dependency>
+    <!-- The client of 4.2.4 needs it to encrypt, and does not bring it along. -->
+    <dependency>
+      <groupId>com.github.ben-manes.caffeine</groupId>
+      <artifactId>caffeine</artifactId>
+      <version>3.2.4</version>
+    </dependency>
   </dependencies>
   <build>
     <pluginManagement>

@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, entry, frame_with, kind, sealed_entry};
+use weir_tests::stock;
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
@@ -246,6 +247,33 @@ fn an_encrypted_backlog_is_not_discarded() {
     // A client that has the key gets them, once they are not to be filtered.
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
     assert_eq!(client.receive(3), [1, 2, 3]);
+}
+
+#[test]
+fn what_a_stock_client_encrypts_is_passed_by_policy() {
+    let Some(weir) = start() else { return };
+    let Some(mut client) = stock::Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    let mut ask = |line: &str| client.ask(line).unwrap().unwrap();
+    weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
+    ask(&format!("consume\tas=consumer\ttopic={TOPIC}\tsubscription=s\tencrypted=yes"));
+    ask(&format!("produce\tas=producer\ttopic={TOPIC}\tbatch=3\tcompression=lz4\tencrypted=yes"));
+    for payload in ["a", "b", "c"] {
+        ask(&format!("send\tas=producer\tpayload={payload}\t.do=reject"));
+    }
+    ask("flush\tas=producer");
+    wait::until("them to be withheld", || {
+        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+        if stats["withheldMsgNow"] == 3 { Ok(()) } else { Err(stats) }
+    });
+    weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
+    for payload in ["a", "b", "c"] {
+        assert_eq!(ask("receive\tas=consumer\twithin=60000")["payload"], payload);
+        ask(&format!("acknowledge\tas=consumer\tpayload={payload}"));
+    }
+    wait::until("the backlog to reach 0", || match weir.backlog(SHORT, "s") {
+        0 => Ok(()),
+        backlog => Err(backlog),
+    });
 }
 
 #[test]

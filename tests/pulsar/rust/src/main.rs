@@ -169,7 +169,7 @@ impl Client {
     }
 
     async fn consume(&mut self, given: &Fields, properties: Fields) -> Answer {
-        if ["batch-index", "hashes", "retries"].iter().any(|field| given.contains_key(*field)) {
+        if ["batch-index", "hashes", "receipts", "retries"].iter().any(|field| given.contains_key(*field)) {
             return Ok("unable".to_owned());
         }
         let kind = match given.get("type").map(String::as_str) {

@@ -18,7 +18,7 @@ type Ability = fn(&mut Trial) -> Tried;
 
 /// The table's rows, in the order in which each client tries them. What a row opens as `pattern` stays open
 /// for the rows behind it.
-pub(super) const ABILITIES: [(&str, Ability); 42] = [
+pub(super) const ABILITIES: [(&str, Ability); 43] = [
     ("sends and receives messages one by one", |t| in_order(t, "")),
     ("… in batches", |t| in_order(t, "\tbatch=3")),
     ("keys and properties arrive", keys_and_properties),
@@ -27,6 +27,7 @@ pub(super) const ABILITIES: [(&str, Ability); 42] = [
     ("… one message of a batch", acknowledges_one_of_a_batch),
     ("… also when the rest has come again meanwhile", acknowledges_one_from_before),
     ("… all up to one", acknowledges_up_to_one),
+    ("… and is told that it is taken (receipts)", acknowledges_with_receipt),
     ("what is negatively acknowledged comes again", comes_again),
     ("… and goes to a dead-letter topic", dead_letters),
     ("… after it was put off (retry letter topic)", retries),
@@ -173,11 +174,12 @@ impl Trial {
 
     /// Waits until nothing of the topic is left to acknowledge.
     fn finishes(&self) -> Tried {
-        let path = format!("{}/stats", self.path(&self.topic));
-        wait::within(PATIENCE, || {
-            let stats = self.call("GET", &path, &Value::Null).ok().json();
-            same("the backlog", &stats["subscriptions"]["s"]["msgBacklog"], &json!(0))
-        })
+        wait::within(PATIENCE, || self.is_finished())
+    }
+
+    fn is_finished(&self) -> Tried {
+        let stats = self.call("GET", &format!("{}/stats", self.path(&self.topic)), &Value::Null).ok().json();
+        same("the backlog", &stats["subscriptions"]["s"]["msgBacklog"], &json!(0))
     }
 
     fn create(&self, topic: &str, properties: &Value) {
@@ -232,6 +234,14 @@ fn acknowledges_one(t: &mut Trial) -> Tried {
     t.comes_back("\ttype=shared")?;
     t.takes("consumer", &["a", "c"])?;
     t.finishes()
+}
+
+/// The client waits for the response, so nobody has to wait for the backlog.
+fn acknowledges_with_receipt(t: &mut Trial) -> Tried {
+    t.subscribe("\treceipts=yes")?;
+    t.send("", &["a", "b"])?;
+    t.takes("consumer", &["a", "b"])?;
+    t.is_finished()
 }
 
 fn acknowledges_one_of_a_batch(t: &mut Trial) -> Tried {
