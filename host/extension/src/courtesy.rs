@@ -14,12 +14,14 @@ const BETWEEN_OFFERS: usize = 48 << 10;
 /// Between two offers of work that is not counted in bytes. On a virtual machine the timer for each takes some 30 µs.
 pub(crate) const BETWEEN_TIMED_OFFERS: Duration = Duration::from_micros(250);
 
-/// Who keeps the processor for longer has much to do himself …
+/// Who keeps the processor for longer, twice in a row, has much to do himself …
 const A_MOMENT: Duration = Duration::from_millis(1);
 /// … and is not offered it for so many times as long: the system shares it fairly meanwhile.
 const KEPT: u32 = 4;
 
 thread_local! {
+    /// Whether it was long away after its last offer. Once says little: the whole machine may have stood still.
+    static WAS_LONG_AWAY: Cell<bool> = const { Cell::new(false) };
     static KEEPS_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -63,7 +65,9 @@ fn offer(now: Instant, step_aside: impl FnOnce() -> Instant) {
     if KEEPS_UNTIL.get() <= Some(now) {
         let back = step_aside();
         let away = back - now;
-        KEEPS_UNTIL.set((away > A_MOMENT).then(|| back + away * KEPT));
+        let is_long = away > A_MOMENT;
+        let is_again = WAS_LONG_AWAY.replace(is_long) && is_long;
+        KEEPS_UNTIL.set(is_again.then(|| back + away * KEPT));
     }
 }
 
@@ -75,12 +79,12 @@ mod tests {
     fn it_is_not_offered_again_and_again_to_who_keeps_it() {
         let (begun, mut offered) = (Instant::now(), Vec::new());
         let at = |millis| begun + Duration::from_millis(millis);
-        for (now, away) in [(0, 0), (1, 1), (2, 3), (5, 0), (16, 0), (17, 0)] {
+        for (now, away) in [(0, 3), (3, 1), (4, 3), (7, 3), (10, 0), (21, 0), (22, 3), (25, 0)] {
             offer(at(now), || {
                 offered.push(now);
                 at(now + away)
             });
         }
-        assert_eq!(offered, [0, 1, 2, 17]);
+        assert_eq!(offered, [0, 3, 4, 7, 22]);
     }
 }
