@@ -369,15 +369,13 @@ fn open_store(config: &Config) -> anyhow::Result<Store> {
         max_entries_per_ledger: config.storage.max_entries_per_ledger,
         sync_appends: config.storage.sync,
     };
-    let (store, recovered) = Store::open(&folder, options).context("the store cannot be opened")?;
+    // It has logged what it repaired.
+    let (store, _) = Store::open(&folder, options).context("the store cannot be opened")?;
     store.set_rolling(Rolling {
         max_bytes: config.storage.max_ledger_size.0,
         max_age: config.storage.max_ledger_age,
         min_age: config.storage.min_ledger_age,
     });
-    for sentence in &recovered.repaired {
-        warn!("{sentence}");
-    }
     Ok(store)
 }
 

@@ -17,7 +17,7 @@ use crate::extensions::Kind;
 use crate::filter::{Broke, BrokeKind, MessageFilter};
 use crate::lister::TopicLister;
 use crate::message::Field;
-use crate::said;
+use crate::said::{self, cut};
 
 mod code;
 mod columns;
@@ -40,9 +40,6 @@ use ticker::{Allowance, Ticker};
 
 /// What `describe` may take: it only gives back a constant.
 const DESCRIBE_DEADLINE: Duration = Duration::from_secs(1);
-
-/// The most bytes of a guest's own sentence that are kept.
-const MAX_REASON: usize = 400;
 
 /// What `configure` may take at least: it compiles patterns and builds tables.
 const CONFIGURE_DEADLINE: Duration = Duration::from_secs(1);
@@ -262,11 +259,6 @@ impl Guest {
     }
 }
 
-/// What a guest says of itself, short enough for a listing and the log.
-fn cut(text: &str) -> String {
-    said::one_line(&text[..text.floor_char_boundary(MAX_REASON)])
-}
-
 fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Filter => "filter",
@@ -299,6 +291,7 @@ fn explain(error: &wasmtime::Error, state: &mut State) -> Broke {
         None => {
             let reason = cut(&format!("{error:#}"));
             let reason = match reason.contains(imports::CLOCKS) {
+                true if reason.contains(imports::WAITING) => format!("{reason}; {}", imports::NEVER_WAITS),
                 true => format!("{reason}; {}", imports::HOW_TO_GRANT_THE_CLOCK),
                 false => reason,
             };

@@ -116,8 +116,8 @@ impl Loaded for Extension {
 
 fn broke(failure: Failure) -> Broke {
     match failure {
-        Failure::Error(reason) => Broke { kind: BrokeKind::Error, reason: reason.into() },
-        Failure::Panic(reason) => Broke { kind: BrokeKind::Panic, reason: reason.into() },
+        Failure::Error(reason) => Broke { kind: BrokeKind::Error, reason: said::cut(&reason) },
+        Failure::Panic(reason) => Broke { kind: BrokeKind::Panic, reason: said::cut(&reason) },
     }
 }
 
@@ -167,7 +167,7 @@ impl MessageFilter for NativeFilter {
         };
         self.columns = reused(columns);
         if let RSome(reason) = panicked {
-            let broke = Broke { kind: BrokeKind::Panic, reason: reason.into() };
+            let broke = Broke { kind: BrokeKind::Panic, reason: said::cut(&reason) };
             self.broken = Some(broke.clone());
             return Err(broke);
         }

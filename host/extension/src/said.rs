@@ -104,6 +104,12 @@ pub(crate) fn settle() {
     BOOK.settle(Instant::now());
 }
 
+/// What an extension says of a failure or of itself, short enough for a listing and the log.
+pub(crate) fn cut(text: &str) -> String {
+    const MAX_REASON: usize = 400;
+    one_line(&text[..text.floor_char_boundary(MAX_REASON)])
+}
+
 /// The text, cut to [`MAX_LINE`] bytes, without control characters.
 pub(crate) fn one_line(text: &str) -> String {
     let text = text[..text.floor_char_boundary(MAX_LINE)].trim_end();

@@ -32,7 +32,10 @@ const TEXT_FILTER: &str = "weir:extension/filter-text";
 /// How the names of WASI's clocks begin, and what somebody does whose component called one.
 pub(super) const CLOCKS: &str = "wasi:clocks/";
 pub(super) const HOW_TO_GRANT_THE_CLOCK: &str = "what time it is, a component is told if `grants = [\"clock\"]` \
-    stands in its section of the configuration file; it can never wait";
+    stands in its section of the configuration file";
+/// How the functions of clocks begin that wait.
+pub(super) const WAITING: &str = "subscribe-";
+pub(super) const NEVER_WAITS: &str = "whatever a component is granted, it can never wait";
 
 /// From when on the monotonic clock counts.
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);

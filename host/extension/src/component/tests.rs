@@ -121,7 +121,7 @@ fn only_who_is_granted_the_clock_is_told_the_time() {
     breaks(&*misbehaving(&bench, PATIENT), "tell-time", BrokeKind::Trap, "grants = [\"clock\"]");
     let granted = misbehaving(&bench, Limits { grants: [Grant::Clock].into_iter().collect(), ..PATIENT });
     assert_eq!(told(&*granted, &["tell-time"]).unwrap(), [Verdict::Accept]);
-    breaks(&*granted, "sleep", BrokeKind::Trap, "it can never wait");
+    breaks(&*granted, "sleep", BrokeKind::Trap, "is granted, it can never wait");
 }
 
 #[test]

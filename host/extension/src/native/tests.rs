@@ -54,7 +54,7 @@ fn panics_are_survived_and_end_the_instance() {
     let mut verdicts = Vec::new();
     let broke = filter.judge(&messages, &[0], &mut verdicts).unwrap_err();
     assert_eq!(broke.kind, BrokeKind::Panic);
-    assert!(broke.reason.contains("told to panic"), "{broke}");
+    assert!(broke.reason.contains("told to panic") && !broke.reason.contains('\n'), "{broke}");
     let broke = filter.judge(&messages, &[1], &mut verdicts).unwrap_err();
     assert!(broke.reason.contains("must be thrown away"), "{broke}");
     assert!(verdicts.is_empty());
