@@ -275,9 +275,9 @@ mod tests {
                 assert_eq!(takes_turn(&mut scan, topic, true).await, Some(false));
             }
             if is_filtered {
-                sibling.before_judging(topic).await
+                sibling.before_judging(topic).await;
             } else {
-                sibling.unfiltered(topic)
+                sibling.unfiltered(topic);
             }
             assert_eq!(takes_turn(&mut scan, topic, true).await, Some(true));
         }
