@@ -375,11 +375,12 @@ impl Disk {
             let Some(engine) = &state.engine else { return Err(self.refusal()) };
             let mut batch = engine.batch();
             // Also while writes fail: a full disk has room for what it took.
-            let synced = self.files.sync(engine, &mut batch);
+            let synced = unless_it_panics(|| self.files.sync(engine, &mut batch));
             if state.failed {
                 return Err(self.refusal());
             }
-            synced.and_then(|()| self.faults.check(Point::Sync)).and_then(|()| engine.sync_with(batch))
+            let sync = || self.faults.check(Point::Sync).and_then(|()| engine.sync_with(batch));
+            synced.and_then(|()| unless_it_panics(sync))
         };
         result.map_err(|error| self.failed(error))
     }
@@ -513,7 +514,7 @@ impl Disk {
                 return Err(self.refusal());
             }
             let has_room = self.check_place().is_ok() && has_room(&self.folder, &self.faults);
-            let tried = self.reopen(&mut state);
+            let tried = unless_it_panics(|| self.reopen(&mut state));
             match &tried {
                 Ok(()) => {
                     self.works(&mut state, has_room);

@@ -62,6 +62,22 @@ fn a_sync_that_fails_loses_nothing_acknowledged() {
 }
 
 #[test]
+fn a_panic_that_comes_again_as_the_store_is_opened_anew_ends_no_thread() {
+    let (folder, broken) = (folder(), Arc::new(AtomicUsize::new(0)));
+    let left = broken.clone();
+    let store = open_failing(&folder, move |point| {
+        let take_one = || left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        assert!(point != Point::Write || take_one().is_err(), "told to panic");
+        false
+    });
+    broken.store(2, Ordering::SeqCst);
+    append(&store, A, b"lost", 1).unwrap_err();
+    until_recovered(&store);
+    append(&store, A, b"0", 1).unwrap();
+    assert_eq!(broken.load(Ordering::SeqCst), 0);
+}
+
+#[test]
 fn appends_fail_while_the_disk_does_and_work_when_it_does() {
     let folder = folder();
     let broken = Arc::new(AtomicUsize::new(0));
