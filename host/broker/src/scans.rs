@@ -1,7 +1,7 @@
 //! Filters with much to do leave a processor, and a judging thread, to others.
 //!
 //! Giving way in between ([`weir_filter::Courtesy`]) is not enough where they keep every processor busy, and of no use to a message
-//! that waits for a judging thread. So as long as other topics get messages, or other subscriptions of their own that keep up,
+//! that waits for a judging thread. So as long as other topics get messages, or siblings that have no filter or keep up,
 //! those that are behind or whose batches take long take turns, in one place fewer than there are of those. With nobody else
 //! there they have all; as does one that would not catch up otherwise.
 //!
@@ -127,7 +127,7 @@ impl Scanned<'_> {
         }
     }
 
-    fn has_others_beside(self) -> bool {
+    pub(crate) fn has_others_beside(self) -> bool {
         let now = Instant::now();
         let has_sibling = self.scans.sibling.lock().is_some_and(|at| now < at + Neighbours::LATELY);
         has_sibling || self.all.others.lock().are_beside(self.id, now)
@@ -197,6 +197,13 @@ impl Scan {
         if let Some(turn) = self.turn.take() {
             self.last_turn = Some(turn.begun.elapsed());
         }
+    }
+
+    /// It waits for messages. If its batches take long it is at work all the same: its topic is no quiet one.
+    pub(crate) fn idle(&mut self) {
+        let counted = self.counted.take().filter(|_| self.n_long > 1);
+        self.rest();
+        self.counted = counted;
     }
 
     /// It has nothing to do, or nobody to do it for.
@@ -298,6 +305,7 @@ mod tests {
         for (took, takes) in [(LONG, false), (LONG, true), (A_MOMENT, false)] {
             scan.judged(1, took);
             assert_eq!(takes_turn(&mut scan, hot(&all, &scans), false).await, Some(takes));
+            scan.idle();
             assert_eq!(scans.at_work.get(), usize::from(takes));
         }
     }

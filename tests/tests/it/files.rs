@@ -162,7 +162,7 @@ fn check_slow_copy(form: Form) {
         if n == 4 {
             // It stops half way for as long as it takes until somebody looks.
             wait::until("half a file to be refused", || match weir.get("/weir/v1/refused").as_array() {
-                Some(refused) if !refused.is_empty() => Ok(()),
+                Some(refused) if refused.iter().any(|file| file.to_string().contains("it is cut")) => Ok(()),
                 other => Err(format!("{other:?}")),
             });
         }

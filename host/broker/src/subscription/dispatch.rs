@@ -127,7 +127,8 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 }
             }
             Work::Idle { until } => {
-                under_way.rest();
+                under_way.ahead = None;
+                under_way.scan.idle();
                 turns.leave();
                 let poll = looks_out.then(|| Instant::now() + PAUSE_POLL);
                 let until = until.into_iter().chain(poll).min();
@@ -139,7 +140,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                     subscription.stop.run_until_cancelled(turn).await;
                 }
                 let ahead = match under_way.ahead.take().filter(|ahead| ahead.suits(&work, &shares)) {
-                    Some(ahead) => ahead.end().await,
+                    Some(ahead) => under_way.scan.read(ahead.end()).await,
                     None => None,
                 };
                 let held = match ahead {

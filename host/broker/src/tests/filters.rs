@@ -150,7 +150,15 @@ async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
     assert_eq!(n_scans(), 1);
     rig.judged.let_go();
     assert_eq!(client.read(1).await, ["hang"]);
-    until(&topic, |_| n_scans() == 0).await;
+    // On a busy machine any batch may take long.
+    for _ in 0..500 {
+        publish(&topic, [single("yes")]).await;
+        assert_eq!(client.read(1).await, ["yes"]);
+        if n_scans() == 0 {
+            return;
+        }
+    }
+    panic!("it has caught up long ago");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -647,10 +655,14 @@ async fn a_long_scan_lets_a_sibling_have_its_turn() {
     assert_eq!(scanning.read(1).await, ["slow0"]);
     let (subscription, start) = ("sibling".to_owned(), Start::Latest);
     let latest = ConsumerOptions { subscription, start, ..options(SubscriptionType::Exclusive) };
-    let mut sibling = Client::with(&topic, latest, 10).await;
-    publish(&topic, [single("a")]).await;
-    assert_eq!(sibling.read(1).await, ["a"]);
-    assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others");
+    let mut sibling = Client::with(&topic, latest, 10_000).await;
+    // On a busy machine it may be forgotten before it is asked for.
+    while !topic.core().scanned().has_others_beside() {
+        publish(&topic, [single("a")]).await;
+        assert_eq!(sibling.read(1).await, ["a"]);
+        assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others, or was not noticed");
+    }
+    assert!(rig.judged.times("a") > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
