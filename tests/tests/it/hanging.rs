@@ -54,6 +54,15 @@ impl Client {
     }
 }
 
+/// A weir in which the native library is in force.
+fn with_library() -> Option<Weir> {
+    let library = artifacts::read("misbehaving", Form::Native)?;
+    let weir = Home::new().set("plugins.poll=100ms").start();
+    weir.home().drop_file("misbehaving.so", &library);
+    weir.wait_in_force(CLASS, &library);
+    Some(weir)
+}
+
 fn until_no_backlog(weir: &Weir, topic: &str) {
     wait::until("the backlog to reach 0", || match weir.backlog(&format!("public/default/{topic}"), "s") {
         0 => Ok(()),
@@ -70,10 +79,7 @@ fn until_logged(weir: &Weir, text: &str) {
 
 #[test]
 fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
-    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
-    let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("misbehaving.so", &library);
-    weir.wait_in_force(CLASS, &library);
+    let Some(weir) = with_library() else { return };
     weir.bind(&name("held"), "s", CLASS, &Value::Null, "withhold");
     weir.bind(&name("other"), "s", CLASS, &Value::Null, "withhold");
     let (mut held, mut other) = (Client::new(&weir, "held"), Client::new(&weir, "other"));
@@ -113,10 +119,7 @@ fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
 /// A call ends on the configuration with which it began, and the next message is judged with the new one.
 #[test]
 fn a_configuration_changed_while_a_call_takes_long_is_for_the_next_one() {
-    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
-    let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("misbehaving.so", &library);
-    weir.wait_in_force(CLASS, &library);
+    let Some(weir) = with_library() else { return };
     let configure = |wanted: &str| {
         let answer = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "wanted": wanted }));
         assert_eq!(answer.status, 204, "{answer}");
@@ -139,10 +142,7 @@ fn a_configuration_changed_while_a_call_takes_long_is_for_the_next_one() {
 /// Case B24: a call ends on the version with which it began, and the next message is judged by the new one.
 #[test]
 fn a_version_that_comes_while_a_call_takes_long_is_for_the_next_one() {
-    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
-    let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("misbehaving.so", &library);
-    weir.wait_in_force(CLASS, &library);
+    let Some(weir) = with_library() else { return };
     weir.bind(&name("slow"), "s", CLASS, &Value::Null, "withhold");
     let mut client = Client::new(&weir, "slow");
     for round in 0..3 {
@@ -160,10 +160,7 @@ fn a_version_that_comes_while_a_call_takes_long_is_for_the_next_one() {
 /// In its initialiser, with a message, on a thread of its own, when it is closed.
 #[test]
 fn a_library_that_panics_wherever_it_can_harms_nobody() {
-    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
-    let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("misbehaving.so", &library);
-    weir.wait_in_force(CLASS, &library);
+    let Some(weir) = with_library() else { return };
     let refused = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "new": "panic" }));
     assert_eq!(refused.status, 422, "{refused}");
     assert!(refused.reason().contains("told to panic in new"), "{refused}");
