@@ -159,10 +159,11 @@ fn check_slow_copy(form: Form) {
     let (last, first) = pieces.split_last().unwrap();
     for (n, piece) in first.iter().enumerate() {
         copy.write_all(piece).unwrap();
-        if n == 4 {
-            // It stops half way for as long as it takes until somebody looks.
+        if n == 3 || n == 4 {
+            // It stops twice on its way, for as long as it takes until somebody looks.
+            let cut = format!("it is cut: it ends at byte {}", (n + 1) * piece.len());
             wait::until("half a file to be refused", || match weir.get("/weir/v1/refused").as_array() {
-                Some(refused) if refused.iter().any(|file| file.to_string().contains("it is cut")) => Ok(()),
+                Some(refused) if refused.iter().any(|file| file.to_string().contains(&cut)) => Ok(()),
                 other => Err(format!("{other:?}")),
             });
         }
