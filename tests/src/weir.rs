@@ -536,6 +536,18 @@ impl Weir {
         backlog.and_then(Value::as_u64).unwrap_or_else(|| panic!("no backlog of {subscription} in {stats}"))
     }
 
+    /// Waits until the [`backlog`](Self::backlog) is so many messages.
+    ///
+    /// # Panics
+    /// When it does not come to that.
+    #[track_caller]
+    pub fn wait_for_backlog(&self, topic: &str, subscription: &str, messages: u64) {
+        wait::until(&format!("a backlog of {messages} for {subscription} of {topic}"), || {
+            let backlog = self.backlog(topic, subscription);
+            if backlog == messages { Ok(()) } else { Err(backlog) }
+        });
+    }
+
     /// Runs a command of the command line against this weir.
     ///
     /// # Panics

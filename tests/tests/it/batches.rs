@@ -4,7 +4,6 @@
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::python::{self, Script};
-use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.LateFlights";
@@ -84,12 +83,7 @@ fn check(weir: &Weir, topic: &str, compression: &str, batched: bool) {
         assert_eq!(unacknowledged, matching, "{topic}, {subscription}, not acknowledged");
         let received = payloads(&consume(weir, &name, subscription, &all).rest());
         assert_eq!(received, matching, "{topic}, {subscription}, delivered again");
-        wait::until("the backlog to reach 0", || {
-            match weir.backlog(&format!("public/default/{topic}"), subscription) {
-                0 => Ok(()),
-                backlog => Err(backlog),
-            }
-        });
+        weir.wait_for_backlog(&format!("public/default/{topic}"), subscription, 0);
         let nothing = consume(weir, &name, subscription, more).rest();
         assert_eq!(nothing, Vec::<Value>::new(), "{topic}, {subscription}, all was acknowledged");
     }

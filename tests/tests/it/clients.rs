@@ -47,10 +47,7 @@ fn check_negative_acknowledgement(batch: &str, filtered: bool) {
         once.sort_unstable();
         assert_eq!(once, expected, "with redelivery count {redelivered}: {messages:?}");
     }
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/again", "again") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/again", "again", 0);
 }
 
 #[test]
@@ -95,12 +92,7 @@ fn a_partitioned_topic_is_published_to_and_consumed_whole() {
     let all: BTreeSet<u64> = by_partition.into_values().flatten().collect();
     assert_eq!((messages.len(), all.len()), (60, 60), "each once");
     for n in 0..3 {
-        wait::until("the backlog to reach 0", || {
-            match weir.backlog(&format!("public/default/parts-partition-{n}"), "sub") {
-                0 => Ok(()),
-                backlog => Err(backlog),
-            }
-        });
+        weir.wait_for_backlog(&format!("public/default/parts-partition-{n}"), "sub", 0);
     }
 }
 
@@ -151,8 +143,5 @@ fn what_a_client_passes_over_is_kept_for_the_next_one() {
     assert_eq!(consumer.rest(), Vec::<Value>::new());
     let consumer = subscribe();
     assert_eq!(consumer.json()["payload"], "withheld");
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/cumulative", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/cumulative", "s", 0);
 }

@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
+use weir_tests::python;
 use weir_tests::weir::{Home, Weir};
-use weir_tests::{python, wait};
 
 const TOPIC: &str = "persistent://public/default/orders";
 
@@ -51,10 +51,7 @@ fn check(weir: &Weir, subscription: &str, wanted: impl Fn(u64) -> bool) {
     let numbers: Vec<u64> =
         received.iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap()).collect();
     assert_eq!(numbers, expected, "{subscription}");
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/orders", subscription) {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/orders", subscription, 0);
 }
 
 #[test]

@@ -85,10 +85,7 @@ fn check_policy(policy: &str, offenders_arrive: bool, left: u64, counter: &str) 
     let expected: Vec<usize> =
         (0..MESSAGES).filter(|number| offenders_arrive || !is_offender(number)).collect();
     assert_eq!(client.receive(expected.len()), expected, "{policy}: the others arrive in order");
-    wait::until("the backlog to follow", || match weir.backlog(SHORT, "s") {
-        backlog if backlog == left => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog(SHORT, "s", left);
     let stats = weir.stats(SHORT);
     let subscription = &stats["subscriptions"]["s"];
     assert_eq!(subscription[counter].as_u64(), Some(OFFENDERS.len() as u64), "{policy}: {subscription}");
@@ -165,10 +162,7 @@ fn what_breaks_a_filter_for_one_subscription_concerns_no_other() {
     let [withheld, delivered, other] = &mut clients;
     assert_eq!(withheld.receive(997), good);
     assert_eq!((delivered.receive(1000), other.receive(1000)), (all.clone(), all));
-    wait::until("the three to stay", || match weir.backlog(SHORT, "s") {
-        3 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog(SHORT, "s", 3);
     let stats = &weir.stats(SHORT)["subscriptions"];
     let broke = ["filterBrokeWithheldMsgCount", "filterBrokeDeliveredMsgCount"];
     assert_eq!(broke.map(|name| stats["s"][name].as_u64().unwrap()), [3, 0], "{stats}");
@@ -270,10 +264,7 @@ fn what_a_stock_client_encrypts_is_passed_by_policy() {
         assert_eq!(ask("receive\tas=consumer\twithin=60000")["payload"], payload);
         ask(&format!("acknowledge\tas=consumer\tpayload={payload}"));
     }
-    wait::until("the backlog to reach 0", || match weir.backlog(SHORT, "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog(SHORT, "s", 0);
 }
 
 #[test]

@@ -63,13 +63,6 @@ fn with_library() -> Option<Weir> {
     Some(weir)
 }
 
-fn until_no_backlog(weir: &Weir, topic: &str) {
-    wait::until("the backlog to reach 0", || match weir.backlog(&format!("public/default/{topic}"), "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
-}
-
 fn until_logged(weir: &Weir, text: &str) {
     wait::until(text, || {
         let log = weir.log();
@@ -110,7 +103,7 @@ fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
     assert_eq!(weir.register(CLASS, &successor).status, 200);
     let rest: Vec<u64> = (0..3).map(|_| held.receive()).collect();
     assert_eq!(rest, [1, 2, 3], "nothing is lost, and nothing comes twice");
-    until_no_backlog(&weir, "held");
+    weir.wait_for_backlog("public/default/held", "s", 0);
     assert_eq!((weir.metric("weir_judging_threads_held"), weir.metric("weir_subscriptions_paused")), (1, 0));
     let (_, status) = weir.stop();
     assert!(status.success(), "the thread that is held holds up no stop: {status}");
@@ -136,7 +129,7 @@ fn a_configuration_changed_while_a_call_takes_long_is_for_the_next_one() {
         client.publish_with(&[("do", "compare"), ("ms", "0"), ("text", &text)]);
         assert_eq!(client.receive(), 2 * round);
     }
-    until_no_backlog(&weir, "slow");
+    weir.wait_for_backlog("public/default/slow", "s", 0);
 }
 
 /// Case B24: a call ends on the version with which it began, and the next message is judged by the new one.
@@ -154,7 +147,7 @@ fn a_version_that_comes_while_a_call_takes_long_is_for_the_next_one() {
         assert_eq!(client.receive(), 2 * round + 1);
         assert!(weir.command(&["extension", "rollback", CLASS]).status.success());
     }
-    until_no_backlog(&weir, "slow");
+    weir.wait_for_backlog("public/default/slow", "s", 0);
 }
 
 /// In its initialiser, with a message, on a thread of its own, when it is closed.
@@ -215,12 +208,7 @@ fn twenty_components_that_loop_hold_up_nobody_for_good() {
         assert_eq!(offender.receive(), 1);
     }
     for topic in &topics {
-        wait::until("all but what loops to be acknowledged", || {
-            match weir.backlog(&format!("public/default/{topic}"), "s") {
-                1 => Ok(()),
-                backlog => Err(backlog),
-            }
-        });
+        weir.wait_for_backlog(&format!("public/default/{topic}"), "s", 1);
     }
     let broken = weir.extension(CLASS).unwrap()["counts"]["broken-calls"].clone();
     assert!(broken["deadline"].as_u64() >= Some(OFFENDERS as u64), "{broken}");

@@ -76,7 +76,7 @@ fn exactly_the_late_ones(form: Form) -> Option<()> {
     let backlog = weir.backlog(SHORT, "late");
     assert!(backlog <= left, "what was acknowledged stays so: {left} were left, {backlog} are");
     let rest = subscribe(&weir, "late", &[])?;
-    wait_for_no_backlog(&weir, "late");
+    weir.wait_for_backlog(SHORT, "late", 0);
     let rest = rest.rest();
     assert_eq!(rest.iter().map(row).collect::<Vec<_>>(), late[half..], "goes on where it was");
 
@@ -98,13 +98,6 @@ fn settled_backlog(weir: &Weir, subscription: &str) -> u64 {
     })
 }
 
-fn wait_for_no_backlog(weir: &Weir, subscription: &str) {
-    wait::until("the backlog to reach 0", || match weir.backlog(SHORT, subscription) {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
-}
-
 /// Which version judged each row can be read off what was delivered: `odd` lets odd numbers through, `even`
 /// even ones. A row that was lost, or judged twice, shows as a change of version that nobody made.
 fn each_row_by_exactly_one_version(form: Form) -> Option<()> {
@@ -123,7 +116,7 @@ fn each_row_by_exactly_one_version(form: Form) -> Option<()> {
             assert!(producer.json()["acknowledged"].is_u64());
             published += 1;
         }
-        wait_for_no_backlog(&weir, "swap");
+        weir.wait_for_backlog(SHORT, "swap", 0);
     };
     wait_until_judged(&producer, STEP);
     for (i, (name, by_put)) in swaps.into_iter().enumerate() {

@@ -173,10 +173,7 @@ fn a_bad_version_is_taken_back_by_itself_and_no_message_is_lost() {
     traffic.send(50);
     let sent = traffic.sent;
     assert_eq!(unjudged(&weir, "trial"), 0, "the last good version judged what broke the bad one");
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/trial", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/trial", "s", 0);
     assert_eq!(
         traffic.arrived(),
         (1..=sent).filter(|n| n % 2 == 1).collect::<Vec<_>>(),

@@ -227,10 +227,7 @@ fn a_stock_consumer_reads_from_the_object_store_on_to_local_disk() {
         payloads.collect::<Vec<u64>>()
     };
     assert_eq!(consume(&weir, "s"), (0..950).collect::<Vec<_>>());
-    wait::until("the acknowledgements to arrive", || match weir.backlog("public/default/old", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/old", "s", 0);
     let weir = weir.kill().start();
     assert_eq!(consume(&weir, "after"), (0..950).collect::<Vec<_>>());
     let stats = weir.stats("public/default/old");
@@ -263,10 +260,7 @@ fn a_filter_judges_from_the_object_store_on_to_local_disk() {
     let said = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).unwrap().rest();
     let payloads = said[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
     assert_eq!(payloads.collect::<Vec<u64>>(), (0..5).chain(185..215).chain([249]).collect::<Vec<u64>>());
-    wait::until("the acknowledgements to arrive", || match weir.backlog("public/default/old", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/old", "s", 0);
 }
 
 /// Waits until local disk has dropped so many ledgers.

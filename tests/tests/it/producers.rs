@@ -96,10 +96,7 @@ fn messages_that_nobody_takes_expire() {
     let mut admin =
         weir_tests::stock::admin(&format!("http://{}", weir.admin)).expect("the client is there, too");
     ask(&mut admin, "namespaces.setNamespaceMessageTTL\tpublic/default\t1");
-    wait::until("it to expire", || match weir.backlog("public/default/t", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/t", "s", 0);
     let ttl = ask(&mut admin, "namespaces.getNamespaceMessageTTL\tpublic/default").expect("a result");
     assert_eq!(ttl["result"], "1");
     ask(&mut admin, &format!("topicPolicies.setMessageTTL\t{TOPIC}\t0"));

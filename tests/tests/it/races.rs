@@ -9,7 +9,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, entry, frame_with, kind};
-use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.Swap";
@@ -198,10 +197,7 @@ fn each_message_is_judged_once_while_versions_take_turns() {
         }
         enough.store(true, Ordering::Relaxed);
         let published = publishing.join().unwrap();
-        wait::until("the backlog to reach 0", || match weir.backlog("public/default/turns", "s") {
-            0 => Ok(()),
-            backlog => Err(backlog),
-        });
+        weir.wait_for_backlog("public/default/turns", "s", 0);
         hang_up();
         (published, taking.join().unwrap())
     });

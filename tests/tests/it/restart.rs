@@ -74,10 +74,7 @@ fn acknowledgements_survive_kill_9() {
         python::start("consume.py", &[&weir.service_url(), TOPIC, "sub", "--count", count]).unwrap().rest()
     };
     assert_eq!(consume(&weir, "40").len(), 41);
-    wait::until("the acknowledgements to arrive", || match weir.backlog("public/default/restart", "sub") {
-        60 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/restart", "sub", 60);
     let weir = weir.kill().start();
     let rest = consume(&weir, "60");
     let payloads: Vec<String> =

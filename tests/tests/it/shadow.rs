@@ -145,12 +145,7 @@ fn a_candidate_changes_nothing_and_its_differences_are_named() {
         }
         let mut traffic = Traffic::start(&weir, topic, SWAP, "10");
         let ids = traffic.send((0..MESSAGES).map(number));
-        wait::until("the backlog to reach 0", || {
-            match weir.backlog(&format!("public/default/{topic}"), "s") {
-                0 => Ok(()),
-                backlog => Err(backlog),
-            }
-        });
+        weir.wait_for_backlog(&format!("public/default/{topic}"), "s", 0);
         let counted = counted(&weir, topic);
         assert_eq!(traffic.arrived(), (0..MESSAGES).filter(|n| n % 2 == 1).collect::<Vec<_>>());
         if topic == "alone" {
@@ -287,10 +282,7 @@ fn a_candidate_that_breaks_on_everything_stops_by_itself() {
     }
     // What is in force has not noticed.
     let sent = traffic.sent;
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/stops", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/stops", "s", 0);
     assert_eq!(traffic.arrived(), (0..sent).filter(|n| n % 2 == 1).collect::<Vec<_>>());
     let counted = counted(&weir, "stops");
     assert_eq!(
@@ -347,10 +339,7 @@ fn a_promotion_under_traffic_has_each_message_judged_by_one_version() {
     let first = traffic.sent;
     traffic.send((first..first + 50).map(number));
     let sent = traffic.sent;
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/promoted", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
+    weir.wait_for_backlog("public/default/promoted", "s", 0);
     let counted = counted(&weir, "promoted");
     assert_eq!(counted["filterProcessedMsgCount"], json!(sent), "each was judged once");
     let arrived = traffic.arrived();

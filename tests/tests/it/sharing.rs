@@ -37,13 +37,6 @@ fn number(message: &Value) -> u64 {
     message["payload"].as_str().and_then(|text| text.parse().ok()).expect("a number")
 }
 
-fn until_no_backlog(weir: &Weir) {
-    wait::until("the backlog to reach 0", || match weir.backlog("public/default/t", "s") {
-        0 => Ok(()),
-        backlog => Err(backlog),
-    });
-}
-
 #[test]
 fn the_next_consumer_goes_on_where_one_has_ended() {
     if python::interpreter().is_none() {
@@ -60,7 +53,7 @@ fn the_next_consumer_goes_on_where_one_has_ended() {
     drop(first);
     let got: Vec<u64> = second.rest().iter().map(number).collect();
     assert_eq!(got, (0..20).collect::<Vec<_>>());
-    until_no_backlog(&weir);
+    weir.wait_for_backlog("public/default/t", "s", 0);
 }
 
 #[test]
@@ -97,10 +90,10 @@ fn check_keys(arguments: &[&str]) {
     );
     let mut consumers = vec![consumer(&weir, "KeyShared", &[]), consumer(&weir, "KeyShared", &[])];
     publish(&weir, 0..500, arguments);
-    until_no_backlog(&weir);
+    weir.wait_for_backlog("public/default/t", "s", 0);
     consumers.push(consumer(&weir, "KeyShared", &[]));
     publish(&weir, 500..1000, arguments);
-    until_no_backlog(&weir);
+    weir.wait_for_backlog("public/default/t", "s", 0);
     let got: Vec<Vec<Value>> = consumers
         .into_iter()
         .map(|mut consumer| {
@@ -170,7 +163,7 @@ fn a_message_in_chunks_is_judged_and_delivered_as_one() {
     let mut all = got.concat();
     all.sort_unstable();
     assert_eq!(all, (0..MESSAGES).filter(|n| n % 4 < 2).collect::<Vec<_>>());
-    until_no_backlog(&weir);
+    weir.wait_for_backlog("public/default/t", "s", 0);
     let stats = weir.stats("public/default/t")["subscriptions"]["s"].clone();
     assert_eq!(stats["filterProcessedMsgCount"], MESSAGES, "a message counts once: {stats}");
 }
