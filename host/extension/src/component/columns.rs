@@ -96,11 +96,8 @@ impl Columns {
         rows: &[u32],
         mapping: &Mapping,
     ) -> Result<Arc<Vec<u8>>, Broke> {
-        if Arc::get_mut(&mut self.buffer).is_none() {
-            // A call that broke may have kept the last one.
-            self.buffer = Arc::default();
-        }
-        let buffer = Arc::get_mut(&mut self.buffer).expect("just made");
+        // A call that broke may have kept the last one.
+        let buffer = Arc::make_mut(&mut self.buffer);
         let n_columns = mapping.columns().flatten().count();
         let mut at = HEADER + DESCRIPTOR * n_columns;
         let mut descriptor = HEADER;
