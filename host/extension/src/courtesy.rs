@@ -52,8 +52,8 @@ pub(crate) fn in_pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Neither allocates, locks nor fails: a signal handler calls it.
-pub(crate) fn give_way() {
+/// Offers the processor to whoever waits for it. Neither allocates, locks nor fails: a signal handler calls it.
+pub fn give_way() {
     offer(Instant::now(), || {
         thread::yield_now();
         Instant::now()

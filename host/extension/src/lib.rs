@@ -32,7 +32,7 @@ pub use artifact::{FilterAndFields, opened};
 pub use artifact::{Grant, Grants, Limits, LoaderFigures, LoaderOptions};
 pub use builtin::Builtin;
 pub use child::{CHILD, ChildCommand, child_main};
-pub use courtesy::Courtesy;
+pub use courtesy::{Courtesy, give_way};
 pub use extensions::{
     Candidate, CandidateInfo, ClassConfig, ClassName, ClassOptions, ConfigError, Configured, Counts,
     ExtensionInfo, Extensions, Fit, Form, Identity, Inspection, KeptVersion, Key, Kind, MAX_CANDIDATES,

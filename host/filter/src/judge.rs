@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use weir_extension::{
     About, Broke, BrokeKind, Configured, MessageFilter, Messages, Tally, Trial, Unavailable, Verdict,
-    last_words,
+    give_way, last_words,
 };
 
 use crate::binding::OnFailure;
@@ -374,6 +374,11 @@ impl Worker {
     ) -> Result<Vec<Answer>, Unavailable> {
         let mut answers = Vec::with_capacity(rows.len());
         while answers.len() < rows.len() && (answers.is_empty() || !clock.is_up()) {
+            if !answers.is_empty() {
+                give_way();
+                // That says nothing of how long it judges.
+                clock.lap();
+            }
             let left = &rows[answers.len()..];
             let some = &left[..left.len().min(self.paces.most(filter))];
             self.ask_some(filter, messages, some, clock, tally, &mut answers)?;

@@ -1,8 +1,8 @@
 //! How many messages one call of a filter gets.
 //!
 //! A call has one deadline, whatever it judges: of a filter that is right and slow, a thousand messages miss it where
-//! each alone would pass. And nothing else gets its thread meanwhile. So calls become smaller until they take a
-//! moment, and larger again when they are quick.
+//! each alone would pass. And its thread gives way to others between calls, which is the only place where that of a native
+//! library can. So the calls of a costly filter begin again with one message, and grow as long as they are brief.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -10,7 +10,16 @@ use std::time::{Duration, Instant};
 
 use weir_extension::Configured;
 
-/// How long a call is to take, at most: far below the half second that its deadline is more than that of one message.
+/// A filter is costly if two calls in a row take longer. One may have only waited for a processor.
+const LONG: Duration = Duration::from_millis(1);
+
+/// How long its calls are to take then; half as long or twice will do.
+const BRIEF: Duration = Duration::from_micros(120);
+
+/// Or so many times as long as its quickest: what a call costs whatever it judges stays a small part.
+const QUICKEST_CALLS: u32 = 8;
+
+/// But no longer than this: far below the half second that a call's deadline is more than that of one message.
 pub(crate) const A_MOMENT: Duration = Duration::from_millis(100);
 
 /// After so many quick calls it is found out whether what was too much once still is.
@@ -21,16 +30,16 @@ const AS_MANY_AS_COME: usize = 1 << 14;
 
 /// What one thread knows of filters that were slow lately, by [`Configured::id`]: none, mostly.
 #[derive(Default)]
-pub(crate) struct Paces(HashMap<u64, Pace>);
+pub(crate) struct Paces(HashMap<u64, (Weak<Configured>, Pace)>);
 
 struct Pace {
-    of: Weak<Configured>,
     /// So many messages a call.
     most: usize,
-    /// So many were too much.
+    /// So many broke a call.
     too_much: usize,
     /// How many calls since were quick.
     quick: u32,
+    quickest: Duration,
 }
 
 impl Paces {
@@ -39,40 +48,62 @@ impl Paces {
         if self.0.is_empty() {
             return usize::MAX;
         }
-        self.0.get(&filter.id()).map_or(usize::MAX, |pace| pace.most)
+        self.0.get(&filter.id()).map_or(usize::MAX, |(_, pace)| pace.most)
     }
 
     /// A call judged so many messages.
     pub(crate) fn went(&mut self, filter: &Arc<Configured>, messages: usize, took: Duration) {
-        if took > 2 * A_MOMENT && messages > 1 {
-            let a_moment = A_MOMENT.as_nanos() * messages as u128 / took.as_nanos();
-            return self.keep(filter, usize::try_from(a_moment).unwrap_or(usize::MAX), messages);
-        }
-        if took >= A_MOMENT / 2 || self.0.is_empty() {
+        if took <= LONG && self.0.is_empty() {
             return;
         }
-        let Some(pace) = self.0.get_mut(&filter.id()).filter(|pace| messages >= pace.most) else { return };
-        pace.quick += 1;
-        if pace.most * 2 < pace.too_much || pace.quick >= QUICK_CALLS {
-            pace.most *= 2;
-            pace.quick = 0;
-        }
-        if pace.most >= AS_MANY_AS_COME {
-            self.0.remove(&filter.id());
+        match self.0.get_mut(&filter.id()) {
+            Some((_, pace)) => {
+                pace.went(messages, took);
+                if pace.most >= AS_MANY_AS_COME {
+                    self.0.remove(&filter.id());
+                }
+            }
+            None if took > 2 * A_MOMENT => self.of(filter).most = 1,
+            None if took > LONG => _ = self.of(filter),
+            None => {}
         }
     }
 
     /// A call of so many messages broke, and each that was judged alone then has passed: `alone` of them, in a moment.
     pub(crate) fn was_too_much(&mut self, filter: &Arc<Configured>, messages: usize, alone: usize) {
         if messages > 1 {
-            self.keep(filter, alone.min(messages / 2), messages);
+            let pace = self.of(filter);
+            (pace.most, pace.too_much, pace.quick) = (alone.clamp(1, messages / 2), messages, 0);
         }
     }
 
-    fn keep(&mut self, filter: &Arc<Configured>, most: usize, too_much: usize) {
-        self.0.retain(|_, pace| pace.of.strong_count() > 0);
-        let pace = Pace { of: Arc::downgrade(filter), most: most.max(1), too_much, quick: 0 };
-        self.0.insert(filter.id(), pace);
+    fn of(&mut self, filter: &Arc<Configured>) -> &mut Pace {
+        self.0.retain(|_, (of, _)| of.strong_count() > 0);
+        &mut self.0.entry(filter.id()).or_insert_with(|| (Arc::downgrade(filter), Pace::ONCE_LONG)).1
+    }
+}
+
+impl Pace {
+    /// The next call tells.
+    const ONCE_LONG: Self = Self { most: usize::MAX, too_much: usize::MAX, quick: 0, quickest: A_MOMENT };
+
+    fn went(&mut self, messages: usize, took: Duration) {
+        if self.most == Self::ONCE_LONG.most {
+            if took > LONG {
+                self.most = 1;
+            }
+            return;
+        }
+        self.quickest = self.quickest.min(took);
+        let aim = (self.quickest * QUICKEST_CALLS).clamp(BRIEF, A_MOMENT);
+        if took > 2 * aim {
+            self.most = ((messages as f64 * aim.div_duration_f64(took)) as usize).max(1);
+        } else if took < aim / 2 && messages >= self.most {
+            self.quick += 1;
+            if self.most * 2 < self.too_much || self.quick >= QUICK_CALLS {
+                (self.most, self.quick) = (self.most * 2, 0);
+            }
+        }
     }
 }
 
@@ -114,5 +145,39 @@ impl Clock {
     pub(crate) fn is_up(&self) -> bool {
         let going = self.spent().saturating_sub(self.lost);
         self.lost >= self.patience || self.turn.is_some_and(|turn| going >= turn)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of a thousand messages a call gets in the end, where each call and each message cost so many microseconds.
+    fn settles_at(pace: &mut Pace, call: u64, message: u64) -> usize {
+        for _ in 0..20 {
+            let messages = pace.most.min(1000);
+            pace.went(messages, Duration::from_micros(call + message * messages as u64));
+        }
+        pace.most.min(1000)
+    }
+
+    #[test]
+    fn calls_are_as_brief_as_their_own_cost_allows() {
+        for (call, message, messages) in [(1, 10, 8), (1, 1000, 8), (1, 60_000, 1), (2000, 1, 1000)] {
+            assert_eq!(settles_at(&mut { Pace::ONCE_LONG }, call, message), messages, "{call} {message}");
+        }
+    }
+
+    #[test]
+    fn they_follow_what_messages_cost() {
+        let mut pace = Pace::ONCE_LONG;
+        assert_eq!([2, 50, 0].map(|message| settles_at(&mut pace, 1, message)), [32, 2, 1000]);
+    }
+
+    #[test]
+    fn one_long_call_changes_nothing() {
+        let mut pace = Pace::ONCE_LONG;
+        pace.went(1000, LONG);
+        assert_eq!(pace.most, usize::MAX);
     }
 }

@@ -117,7 +117,11 @@ fn one_poison_among_a_million_bears_the_policy_and_nothing_else_does() {
     assert_eq!((counts.messages, said_no, counts.broke), (1_000_000, 999_999, 1));
     // The batch, the poison with others before it, and the poison alone.
     assert_eq!(counts.broken_calls.get("trap"), Some(&3));
-    assert_eq!(counts.times.count(), counts.calls - BATCH as u64 - 1, "a batch is timed once");
+    assert_eq!(
+        counts.times.count(),
+        MESSAGES.cast_unsigned().div_ceil(BATCH as u64),
+        "a batch is timed once"
+    );
     assert_eq!(made.load(Ordering::Relaxed), 4, "three of them were thrown away");
     assert_eq!(counts.instances, 1);
 }
