@@ -298,7 +298,7 @@ pub(crate) struct Limits {
     /// is answered after its compilation, which may take two minutes. Default: "3m".
     #[serde(with = "weir_units::duration")]
     pub(crate) admin_idle: Duration,
-    /// Threads that call filters. 0: one for each processor. Default: 0.
+    /// Threads that call filters. 0: one for each processor. A spare one helps out while backlogs keep all of them. Default: 0.
     pub(crate) judging_threads: usize,
     /// How long a stop waits for what is under way; half of it for clients that do not read. Default: "20s".
     #[serde(with = "weir_units::duration")]

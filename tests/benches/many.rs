@@ -1,7 +1,8 @@
 //! Ten thousand topics, a thousand connections and five thousand subscriptions, a hundred of them filtered: what they
 //! take, and how long a message of a quiet topic is under way among them: alone, beside a neighbour whose filter rejects
 //! all of a steady flood, and beside one whose filter goes through a backlog as fast as it can. And the same of a quiet topic
-//! that has a filter itself, beside a costly one that would keep every judging thread busy.
+//! that has a filter itself, beside a costly one that would keep every judging thread busy; also of one message after a silence,
+//! in which the neighbour has taken all processors.
 //!
 //! A flood is stored, too, and whoever publishes beside it waits for the same disk: rounds beside the same flood with nobody
 //! to filter for tell how much is not the filter's.
@@ -40,6 +41,9 @@ const UNFILTERED: &str = "persistent://public/default/unfiltered";
 const ROUNDS: usize = 9;
 const ROUND: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(1);
+
+/// Longer than weir keeps room for a topic after its last message.
+const SILENCE: Duration = Duration::from_millis(1200);
 
 /// What the neighbour gets: 50,000 messages a second, in batches, so that its publisher costs next to nothing.
 const BATCH: usize = 500;
@@ -127,17 +131,23 @@ fn measure() -> Option<bool> {
     let _ = weir.register(COSTLY, &artifacts::costly(COSTLY)).ok();
     weir.bind(JUDGED, "s", LATE, &json!({ "minutes": 60 }), "withhold");
     let (mut quiet, mut judged) = (Ends::new(weir.pulsar, QUIET), Ends::new(weir.pulsar, JUDGED));
-    let round_of = |ends: &mut Ends, properties: &[(&str, &str)]| {
-        let mut times = ends.times(ROUND, PAUSE, properties);
+    let round_of = |ends: &mut Ends, time, properties: &[(&str, &str)]| {
+        let mut times = ends.times(time, PAUSE, properties);
         Round { middle: percentile(&mut times, 0.5), tail: percentile(&mut times, 0.99) }
     };
-    let mut round = || round_of(&mut quiet, &[]);
-    let mut judged_round = || round_of(&mut judged, &[("delay", "90")]);
+    let mut round = || round_of(&mut quiet, ROUND, &[]);
+    // Of a steady stream, and of one message after it.
+    let mut judged_rounds = || {
+        let steady = round_of(&mut judged, ROUND, &[("delay", "90")]);
+        #[expect(clippy::disallowed_methods, reason = "the silence is what is measured after")]
+        thread::sleep(SILENCE);
+        (steady, round_of(&mut judged, PAUSE, &[("delay", "90")]))
+    };
     // The first round meets cold caches.
     round();
-    judged_round();
-    let [mut alone, mut stored, mut flood, mut backlog, mut judged_alone, mut costly] =
-        [const { Vec::new() }; 6];
+    judged_rounds();
+    let [mut alone, mut stored, mut flood, mut backlog] = [const { Vec::new() }; 4];
+    let [mut judged_alone, mut costly] = [const { (Vec::new(), Vec::new()) }; 2];
     let (mut flooded, mut costly_rates) = (0, Vec::new());
     for n in 0..ROUNDS {
         alone.push(round());
@@ -158,14 +168,14 @@ fn measure() -> Option<bool> {
         backlog.push(round());
         assert_eq!(rejected(&weir, &names), 4 * flooded, "they are through");
         drop(again);
-        judged_alone.push(judged_round());
+        judged_alone.extend([judged_rounds()]);
         let names = [1, 2, 3, 4].map(|k| format!("costly-{n}-{k}"));
         names.iter().for_each(|name| weir.bind(BUSY, name, COSTLY, &Value::Null, "withhold"));
         let again = subscribe(&weir, &names);
-        costly.push(judged_round());
+        costly.extend([judged_rounds()]);
         let judged = rejected(&weir, &names);
         assert!(judged > 0, "not measured: the costly filter has judged nothing");
-        costly_rates.push(judged as f64 / ROUND.as_secs_f64());
+        costly_rates.push(judged as f64 / (ROUND + SILENCE).as_secs_f64());
         drop(again);
         // What is under way of them ends meanwhile.
         round();
@@ -185,8 +195,10 @@ fn measure() -> Option<bool> {
         ("flood, only stored", &stored, &alone, false),
         ("flood", &flood, &alone, true),
         ("backlog", &backlog, &alone, true),
-        ("judged, alone", &judged_alone, &judged_alone, false),
-        ("judged, costly one", &costly, &judged_alone, true),
+        ("judged, alone", &judged_alone.0, &judged_alone.0, false),
+        ("judged, costly one", &costly.0, &judged_alone.0, true),
+        ("one message, alone", &judged_alone.1, &judged_alone.1, false),
+        ("one, costly one", &costly.1, &judged_alone.1, true),
     ] {
         let (middle, tail) = (median_of(rounds, |round| round.middle), median_of(rounds, |round| round.tail));
         print!("{name:<20}{middle:>10.0}{tail:>10.0}");

@@ -187,6 +187,11 @@ impl Scan {
         }
     }
 
+    /// Whether it has much to do, and is at it.
+    pub(crate) fn is_at_work(&self) -> bool {
+        self.counted.is_some()
+    }
+
     /// Whether it may keep a second processor busy, by reading ahead.
     pub(crate) fn has_room(&self, all: &Scans) -> bool {
         self.turn.is_none() || all.places.available_permits() > 0

@@ -6,6 +6,9 @@
 //!
 //! Work by filters that may not work at all has threads of its own, one for those that are new and one for those that have
 //! broken lately. One that has worked, and loops now, takes a thread from those that work once for each subscription.
+//!
+//! One more thread is spare: it takes other work while [scans](Workers::scan) keep all of those, so that a message of a quiet
+//! topic does not wait for the end of somebody's turn. It closes its instances when it has had nothing to do for a second.
 
 mod queue;
 mod seat;
@@ -40,7 +43,7 @@ const SOONER: u32 = 5;
 /// … if no more than this many are held: it is not known yet which filter is to be given up.
 const MAX_HELD_SOONER: usize = 4;
 
-/// The most threads of one standing that may be held at once and have another in their place. Beyond, there are fewer.
+/// The most threads of one lane that may be held at once and have another in their place. Beyond, there are fewer.
 const MAX_HELD: usize = 16;
 
 /// A thread without work closes the instances of versions that have gone after so long.
@@ -52,6 +55,28 @@ struct Job {
     watched: Option<Watched>,
     /// What it takes in the queue, until it is done.
     place: Option<OwnedSemaphorePermit>,
+    /// Counts it among the scans, as long.
+    scan: Option<Arc<()>>,
+}
+
+/// Threads that share a queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Of(Standing),
+    Spare,
+}
+
+impl Lane {
+    const WORKS: Self = Self::Of(Standing::Works);
+    const ALL: [Self; 4] = [Self::WORKS, Self::Of(Standing::New), Self::Of(Standing::Broke), Self::Spare];
+
+    /// Of the filters that they ask.
+    fn standing(self) -> Standing {
+        match self {
+            Self::Of(standing) => standing,
+            Self::Spare => Standing::Works,
+        }
+    }
 }
 
 /// What a thread takes from its queue; nothing: it is to end.
@@ -63,34 +88,36 @@ pub struct Workers {
     n_threads: usize,
     /// One for each batch that may wait or run.
     places: Arc<Semaphore>,
-    /// By [`Standing`].
-    threads: Arc<[Threads; 3]>,
+    /// Each scan that waits or runs has a clone.
+    scans: Arc<()>,
+    /// By [`Lane`].
+    threads: Arc<[Threads; 4]>,
     watch: Option<JoinHandle<()>>,
     /// Dropped, it ends the watch.
     stop: Option<Sender<()>>,
 }
 
-/// The queues of all standings. Bounded by the places, but for what waits for filters that may not work: those are batches
+/// The queues of all lanes. Bounded by the places, but for what waits for filters that may not work: those are batches
 /// that somebody waits for, one for each subscription that has such a filter, and one for each pull of RocketMQ's.
 struct Queues {
     by_standing: [Queue<Next>; 3],
+    spare: Queue<Next>,
     /// The pool is being dropped: nothing is handed on.
     closing: AtomicBool,
 }
 
 impl Queues {
-    fn of(&self, standing: Standing) -> &Queue<Next> {
-        &self.by_standing[standing as usize]
-    }
-
-    fn put(&self, standing: Standing, next: Next) {
-        self.of(standing).put(next);
+    fn of(&self, lane: Lane) -> &Queue<Next> {
+        match lane {
+            Lane::Of(standing) => &self.by_standing[standing as usize],
+            Lane::Spare => &self.spare,
+        }
     }
 }
 
-/// Those that work by filters of one standing, and what replaces those that are held.
+/// Those of one lane, and what replaces those that are held.
 struct Threads {
-    of: Standing,
+    of: Lane,
     queues: Arc<Queues>,
     began: Instant,
     held_after: Duration,
@@ -137,15 +164,15 @@ impl Workers {
     pub fn held_after(n: usize, held_after: Duration) -> Self {
         let n = n.max(1);
         let by_standing = std::array::from_fn(|_| Queue::new());
-        let queues = Arc::new(Queues { by_standing, closing: AtomicBool::new(false) });
-        let threads = [Standing::Works, Standing::New, Standing::Broke].map(|of| Threads {
+        let queues = Arc::new(Queues { by_standing, spare: Queue::new(), closing: AtomicBool::new(false) });
+        let threads = Lane::ALL.map(|of| Threads {
             of,
             queues: Arc::clone(&queues),
             began: Instant::now(),
             held_after,
             all: Mutex::default(),
         });
-        for (these, n) in threads.iter().zip([n, 1, 1]) {
+        for (these, n) in threads.iter().zip([n, 1, 1, 1]) {
             let started: std::io::Result<Vec<Thread>> = (0..n).map(|_| these.start()).collect();
             *these.all.lock() = started.expect("the system gives a thread");
         }
@@ -161,7 +188,7 @@ impl Workers {
         // Work that is held keeps its place.
         let places = Arc::new(Semaphore::new(n * (1 + QUEUED_PER_THREAD) + MAX_HELD));
         let watch = Some(watch.expect("the system gives a thread"));
-        Self { n_threads: n, places, threads, watch, stop: Some(stop) }
+        Self { n_threads: n, places, scans: Arc::default(), threads, watch, stop: Some(stop) }
     }
 
     /// How many threads judge by filters that work.
@@ -186,7 +213,7 @@ impl Workers {
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> Result<T, Panicked> {
         let (tell, told) = oneshot::channel();
-        self.queue(work, tell, None).await;
+        self.queue(work, tell, None, None).await;
         Panicked::unless_told(told.await)
     }
 
@@ -200,7 +227,19 @@ impl Workers {
     ) -> Judging<T> {
         let (tell, told) = oneshot::channel();
         let (watched, judging) = Watched::new(chain, told);
-        self.queue(work, tell, Some(watched)).await;
+        self.queue(work, tell, Some(watched), None).await;
+        judging
+    }
+
+    /// As [`judge`](Self::judge), for who has much to do: it leaves the spare thread to others.
+    pub async fn scan<T: Send + 'static>(
+        &self,
+        chain: &Pinned,
+        work: impl FnOnce(&mut Worker) -> T + Send + 'static,
+    ) -> Judging<T> {
+        let (tell, told) = oneshot::channel();
+        let (watched, judging) = Watched::new(chain, told);
+        self.queue(work, tell, Some(watched), Some(Arc::clone(&self.scans))).await;
         judging
     }
 
@@ -209,6 +248,7 @@ impl Workers {
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
         tell: oneshot::Sender<Result<T, Panicked>>,
         watched: Option<Watched>,
+        scan: Option<Arc<()>>,
     ) {
         let place = Arc::clone(&self.places).acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
@@ -226,8 +266,13 @@ impl Workers {
             // The caller may have gone: then nobody wants to know.
             drop(tell.send(done));
         });
-        let job = Job { work, watched, place: Some(place) };
-        self.threads[0].queues.put(Standing::Works, Some(job));
+        let queues = &self.threads[0].queues;
+        // Scans that are held have other threads in their place.
+        let is_behind_scans = scan.is_none()
+            && Arc::strong_count(&self.scans) > self.n_threads
+            && !queues.of(Lane::WORKS).has_taker();
+        let lane = if is_behind_scans { Lane::Spare } else { Lane::WORKS };
+        queues.of(lane).put(Some(Job { work, watched, place: Some(place), scan }));
     }
 }
 
@@ -243,7 +288,7 @@ impl Drop for Workers {
         self.threads[0].queues.closing.store(true, Ordering::Relaxed);
         for threads in &*self.threads {
             let all: Vec<Thread> = threads.all.lock().drain(..).collect();
-            all.iter().for_each(|_| threads.queues.put(threads.of, None));
+            all.iter().for_each(|_| threads.queues.of(threads.of).put(None));
             for thread in all {
                 // The last reference may lie in the work of one of them.
                 if thread.handle.thread().id() != this {
@@ -325,7 +370,7 @@ impl Thread {
 }
 
 /// What one thread does. Work whose filters stand otherwise than when it was queued it hands on.
-fn work(own: Standing, queues: &Queues, seat: &Arc<Seat>) {
+fn work(own: Lane, queues: &Queues, seat: &Arc<Seat>) {
     let (mut worker, jobs) = (Worker::on(seat), queues.of(own));
     while !seat.is_replaced() {
         let job = match jobs.take(IDLE) {
@@ -333,7 +378,11 @@ fn work(own: Standing, queues: &Queues, seat: &Arc<Seat>) {
             Some(None) => break,
             None => {
                 seat.begin(None);
-                worker.forget_gone();
+                if own == Lane::Spare {
+                    worker.forget_instances();
+                } else {
+                    worker.forget_gone();
+                }
                 seat.rest();
                 continue;
             }
@@ -342,16 +391,16 @@ fn work(own: Standing, queues: &Queues, seat: &Arc<Seat>) {
             continue;
         }
         let standing = job.watched.as_ref().map_or(Standing::Works, Watched::standing);
-        if standing != own && !queues.closing.load(Ordering::Relaxed) {
+        if standing != own.standing() && !queues.closing.load(Ordering::Relaxed) {
             // It takes no place there that work of others waits for.
-            queues.put(standing, Some(Job { place: None, ..job }));
+            queues.of(Lane::Of(standing)).put(Some(Job { place: None, scan: None, ..job }));
             continue;
         }
         seat.begin(job.watched);
         // It rests before it tells what has come of it.
         (job.work)(&mut worker);
-        drop(job.place);
-        if own != Standing::Works && jobs.is_empty() {
+        drop((job.place, job.scan));
+        if own.standing() != Standing::Works && jobs.is_empty() {
             // Filters that work are asked elsewhere from now on. This calls into extensions.
             seat.begin(None);
             worker.forget_instances();

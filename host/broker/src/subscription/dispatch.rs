@@ -427,11 +427,10 @@ async fn judge(
     tasks: Vec<Task>,
     under_way: &mut UnderWay,
 ) -> Option<Result<Batch, Panicked>> {
-    let engine = &subscription.topic.engine;
     let whose = subscription.whose();
     let Some(chain) = chain else {
         let cut = move |worker: &mut Worker| judging::judge(worker, whom, None, &whose, tasks);
-        return Some(engine.workers.run(cut).await);
+        return Some(subscription.topic.engine.workers.run(cut).await);
     };
     let pinned = chain.clone();
     let known = whose.clone();
@@ -442,8 +441,7 @@ async fn judge(
         }
         Batch::timed(|| judging::judge(worker, whom, Some(&pinned), &known, tasks))
     };
-    let judging = engine.workers.judge(&chain, begin).await;
-    let mut judged = holding::end(subscription, &chain, judging, under_way).await;
+    let mut judged = hop(subscription, &chain, begin, under_way).await;
     while let Some(Ok(batch)) = judged {
         let is_wanted = !subscription.stop.is_cancelled() && subscription.window.lock().epoch() == epoch;
         if !batch.is_begun() || !is_wanted {
@@ -451,10 +449,24 @@ async fn judge(
         }
         let (pinned, whose) = (chain.clone(), whose.clone());
         let go_on = move |worker: &mut Worker| Batch::timed(|| batch.go_on(worker, whom, &pinned, &whose));
-        let judging = engine.workers.judge(&chain, go_on).await;
-        judged = holding::end(subscription, &chain, judging, under_way).await;
+        judged = hop(subscription, &chain, go_on, under_way).await;
     }
     judged
+}
+
+/// To a judging thread, and back.
+async fn hop(
+    subscription: &Arc<Subscription>,
+    chain: &Pinned,
+    work: impl FnOnce(&mut Worker) -> Batch + Send + 'static,
+    under_way: &mut UnderWay,
+) -> Option<Result<Batch, Panicked>> {
+    let workers = &subscription.topic.engine.workers;
+    let judging = match under_way.scan.is_at_work() {
+        true => workers.scan(chain, work).await,
+        false => workers.judge(chain, work).await,
+    };
+    holding::end(subscription, chain, judging, under_way).await
 }
 
 /// The topic's newest entry, if a filter has broken on all that lies at the cursor.

@@ -61,6 +61,24 @@ async fn a_filter_without_a_verdict_leaves_a_thread_to_others() {
 }
 
 #[tokio::test]
+async fn while_scans_keep_all_threads_other_work_has_the_spare_one() {
+    let workers = Workers::held_after(2, Duration::from_secs(3600));
+    let (_, chain) = waiting_chain();
+    judge_one(&mut Worker::default(), &chain);
+    let ((go, wait), mut scans) = (bounded::<()>(0), Vec::new());
+    let thread = |_: &mut Worker| std::thread::current().id();
+    for _ in 0..3 {
+        let wait = wait.clone();
+        scans.push(workers.scan(&chain, move |worker| wait.recv().map_err(|_gone| thread(worker))).await);
+    }
+    let spare = tokio::time::timeout(Duration::from_secs(60), workers.run(thread)).await.unwrap().unwrap();
+    drop(go);
+    for mut scan in scans {
+        assert!(matches!(scan.end().await, Ok(Ok(Err(thread))) if thread != spare));
+    }
+}
+
+#[tokio::test]
 async fn a_new_filter_is_asked_although_others_hang() {
     let workers = Workers::held_after(2, Duration::from_millis(200));
     let (_go, hanging) = waiting_chain();
