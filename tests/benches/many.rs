@@ -175,6 +175,8 @@ fn measure() -> Option<bool> {
         costly.extend([judged_rounds()]);
         let judged = rejected(&weir, &names);
         assert!(judged > 0, "not measured: the costly filter has judged nothing");
+        // The backlog grows with each round.
+        assert!(judged < 4 * flooded || n < ROUNDS / 2, "not measured: the costly filter is through");
         costly_rates.push(judged as f64 / (ROUND + SILENCE).as_secs_f64());
         drop(again);
         // What is under way of them ends meanwhile.

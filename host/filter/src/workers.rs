@@ -7,8 +7,8 @@
 //! Work by filters that may not work at all has threads of its own, one for those that are new and one for those that have
 //! broken lately. One that has worked, and loops now, takes a thread from those that work once for each subscription.
 //!
-//! One more thread is spare: it takes other work while [scans](Workers::scan) keep all of those, so that a message of a quiet
-//! topic does not wait for the end of somebody's turn. It closes its instances when it has had nothing to do for a second.
+//! One more thread is spare: while [scans](Workers::scan) keep all of those, other work is offered to it as well, so that a
+//! message of a quiet topic does not wait for the end of somebody's turn.
 
 mod queue;
 mod seat;
@@ -33,6 +33,9 @@ pub use worker::Worker;
 
 /// How many batches wait for each thread before callers wait in turn.
 const QUEUED_PER_THREAD: usize = 16;
+
+/// How many offers wait for the spare thread, at most: it may be held.
+const MAX_OFFERED: usize = 256;
 
 /// How long one call of an extension holds a thread before it counts as one that does not come back. Components end
 /// at their deadline, which is far below.
@@ -68,7 +71,7 @@ enum Lane {
 
 impl Lane {
     const WORKS: Self = Self::Of(Standing::Works);
-    const ALL: [Self; 4] = [Self::WORKS, Self::Of(Standing::New), Self::Of(Standing::Broke), Self::Spare];
+    const ALL: [Self; 4] = [Self::WORKS, Self::Spare, Self::Of(Standing::New), Self::Of(Standing::Broke)];
 
     /// Of the filters that they ask.
     fn standing(self) -> Standing {
@@ -79,8 +82,13 @@ impl Lane {
     }
 }
 
-/// What a thread takes from its queue; nothing: it is to end.
-type Next = Option<Job>;
+/// What a thread takes from its queue.
+enum Next {
+    Job(Job),
+    /// It stands in two queues, and is his who comes first.
+    Offered(Arc<Mutex<Option<Job>>>),
+    End,
+}
 
 /// The pool of judging threads. Dropping it waits until they have finished the work in hand, but not for
 /// one that an extension holds.
@@ -267,12 +275,16 @@ impl Workers {
             drop(tell.send(done));
         });
         let queues = &self.threads[0].queues;
-        // Scans that are held have other threads in their place.
-        let is_behind_scans = scan.is_none()
-            && Arc::strong_count(&self.scans) > self.n_threads
-            && !queues.of(Lane::WORKS).has_taker();
-        let lane = if is_behind_scans { Lane::Spare } else { Lane::WORKS };
-        queues.of(lane).put(Some(Job { work, watched, place: Some(place), scan }));
+        let is_behind_scans = scan.is_none() && Arc::strong_count(&self.scans) > self.n_threads;
+        let job = Job { work, watched, place: Some(place), scan };
+        let next = if is_behind_scans && queues.spare.len() < MAX_OFFERED {
+            let offer = Arc::new(Mutex::new(Some(job)));
+            queues.spare.put(Next::Offered(Arc::clone(&offer)));
+            Next::Offered(offer)
+        } else {
+            Next::Job(job)
+        };
+        queues.of(Lane::WORKS).put(next);
     }
 }
 
@@ -288,7 +300,7 @@ impl Drop for Workers {
         self.threads[0].queues.closing.store(true, Ordering::Relaxed);
         for threads in &*self.threads {
             let all: Vec<Thread> = threads.all.lock().drain(..).collect();
-            all.iter().for_each(|_| threads.queues.of(threads.of).put(None));
+            all.iter().for_each(|_| threads.queues.of(threads.of).put(Next::End));
             for thread in all {
                 // The last reference may lie in the work of one of them.
                 if thread.handle.thread().id() != this {
@@ -374,15 +386,15 @@ fn work(own: Lane, queues: &Queues, seat: &Arc<Seat>) {
     let (mut worker, jobs) = (Worker::on(seat), queues.of(own));
     while !seat.is_replaced() {
         let job = match jobs.take(IDLE) {
-            Some(Some(job)) => job,
-            Some(None) => break,
+            Some(Next::Job(job)) => job,
+            Some(Next::Offered(offer)) => match offer.lock().take() {
+                Some(job) => job,
+                None => continue,
+            },
+            Some(Next::End) => break,
             None => {
                 seat.begin(None);
-                if own == Lane::Spare {
-                    worker.forget_instances();
-                } else {
-                    worker.forget_gone();
-                }
+                worker.forget_gone();
                 seat.rest();
                 continue;
             }
@@ -393,7 +405,7 @@ fn work(own: Lane, queues: &Queues, seat: &Arc<Seat>) {
         let standing = job.watched.as_ref().map_or(Standing::Works, Watched::standing);
         if standing != own.standing() && !queues.closing.load(Ordering::Relaxed) {
             // It takes no place there that work of others waits for.
-            queues.of(Lane::Of(standing)).put(Some(Job { place: None, scan: None, ..job }));
+            queues.of(Lane::Of(standing)).put(Next::Job(Job { place: None, scan: None, ..job }));
             continue;
         }
         seat.begin(job.watched);

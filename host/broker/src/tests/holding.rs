@@ -95,3 +95,25 @@ async fn unbinding_it_or_stopping_does_not_wait_for_it() {
     rig.broker.drain().await;
     rig.judged.let_go();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_that_keeps_the_only_thread_holds_up_no_quiet_topic() {
+    let rig = Rig::with_one_thread().await;
+    for topic in ["busy", "quiet"] {
+        rig.bind(topic, OnFailure::Withhold).await;
+    }
+    let (busy, quiet) = (rig.topic("busy").await, rig.topic("quiet").await);
+    let mut client = Client::new(&quiet, SubscriptionType::Exclusive, 100).await;
+    // A filter that has yet to give a verdict has a thread of its own.
+    publish(&quiet, [single("a")]).await;
+    assert_eq!(client.read(1).await, ["a"]);
+
+    publish(&busy, ["hang0"].into_iter().chain(["no"; 1000]).map(single)).await;
+    let _scanning = Client::new(&busy, SubscriptionType::Exclusive, 100).await;
+    while rig.judged.times("hang0") == 0 {
+        tokio::task::yield_now().await;
+    }
+    publish(&quiet, [single("b")]).await;
+    assert_eq!(client.read(1).await, ["b"]);
+    rig.judged.let_go();
+}

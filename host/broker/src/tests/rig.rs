@@ -333,7 +333,8 @@ impl Rig {
 
     /// With one judging thread for all.
     pub(super) async fn with_one_thread() -> Self {
-        Self::open_with(Folder::new(), 0, 100_000, Steps::none(), Workers::new(1)).await
+        let workers = Workers::held_after(1, Duration::from_secs(3600));
+        Self::open_with(Folder::new(), 0, 100_000, Steps::none(), workers).await
     }
 
     /// Opens a folder, as soon as the process before has let go of it.

@@ -79,6 +79,21 @@ async fn while_scans_keep_all_threads_other_work_has_the_spare_one() {
 }
 
 #[tokio::test]
+async fn nothing_waits_for_a_spare_thread_that_is_held() {
+    let workers = Workers::held_after(1, Duration::from_secs(3600));
+    let (_, chain) = waiting_chain();
+    judge_one(&mut Worker::default(), &chain);
+    let [(end_scan, scan), (_end_hold, hold)] = [bounded::<()>(0), bounded(0)];
+    let _scan = workers.scan(&chain, move |_| scan.recv()).await;
+    let (begins, begun) = bounded(0);
+    let _held = workers.judge(&chain, move |_| (begins.send(()), hold.recv())).await;
+    begun.recv().unwrap();
+    let mut behind = workers.judge(&chain, |_| 42).await;
+    drop(end_scan);
+    assert!(matches!(tokio::time::timeout(Duration::from_secs(60), behind.end()).await, Ok(Ok(Ok(42)))));
+}
+
+#[tokio::test]
 async fn a_new_filter_is_asked_although_others_hang() {
     let workers = Workers::held_after(2, Duration::from_millis(200));
     let (_go, hanging) = waiting_chain();
