@@ -376,8 +376,7 @@ impl Worker {
         while answers.len() < rows.len() && (answers.is_empty() || !clock.is_up()) {
             if !answers.is_empty() {
                 give_way();
-                // That says nothing of how long it judges.
-                clock.lap();
+                clock.skip();
             }
             let left = &rows[answers.len()..];
             let some = &left[..left.len().min(self.paces.most(filter))];
@@ -433,7 +432,7 @@ impl Worker {
         let alone = &answers[before..];
         // What there was no time for may have broken it.
         if all_went && (alone.len() == rows.len() || !clock.is_up()) {
-            self.paces.was_too_much(filter, rows.len(), alone.len());
+            self.paces.was_too_much(filter, rows.len());
             tally.passed_alone += u64::from(alone.iter().all(Answer::is_verdict));
         }
         Ok(())

@@ -22,6 +22,9 @@ const QUICKEST_CALLS: u32 = 8;
 /// But no longer than this: far below the half second that a call's deadline is more than that of one message.
 pub(crate) const A_MOMENT: Duration = Duration::from_millis(100);
 
+/// After so many full calls they begin with one message again: what a call costs may have changed.
+const ANEW_AFTER: u32 = 1024;
+
 /// After so many quick calls it is found out whether what was too much once still is.
 const QUICK_CALLS: u32 = 64;
 
@@ -39,7 +42,9 @@ struct Pace {
     too_much: usize,
     /// How many calls since were quick.
     quick: u32,
+    /// Since they began with one message: the quickest call, and how many had all that they may.
     quickest: Duration,
+    n_full: u32,
 }
 
 impl Paces {
@@ -63,17 +68,18 @@ impl Paces {
                     self.0.remove(&filter.id());
                 }
             }
-            None if took > 2 * A_MOMENT => self.of(filter).most = 1,
+            None if took > 2 * A_MOMENT => self.of(filter).begin(),
             None if took > LONG => _ = self.of(filter),
             None => {}
         }
     }
 
-    /// A call of so many messages broke, and each that was judged alone then has passed: `alone` of them, in a moment.
-    pub(crate) fn was_too_much(&mut self, filter: &Arc<Configured>, messages: usize, alone: usize) {
+    /// A call of so many messages broke, and each that was judged alone then has passed.
+    pub(crate) fn was_too_much(&mut self, filter: &Arc<Configured>, messages: usize) {
         if messages > 1 {
             let pace = self.of(filter);
-            (pace.most, pace.too_much, pace.quick) = (alone.clamp(1, messages / 2), messages, 0);
+            (pace.too_much, pace.quick) = (messages, 0);
+            pace.begin();
         }
     }
 
@@ -85,20 +91,29 @@ impl Paces {
 
 impl Pace {
     /// The next call tells.
-    const ONCE_LONG: Self = Self { most: usize::MAX, too_much: usize::MAX, quick: 0, quickest: A_MOMENT };
+    const ONCE_LONG: Self =
+        Self { most: usize::MAX, too_much: usize::MAX, quick: 0, quickest: A_MOMENT, n_full: 0 };
+
+    fn begin(&mut self) {
+        (self.most, self.quickest, self.n_full) = (1, A_MOMENT, 0);
+    }
 
     fn went(&mut self, messages: usize, took: Duration) {
         if self.most == Self::ONCE_LONG.most {
             if took > LONG {
-                self.most = 1;
+                self.begin();
             }
             return;
         }
+        let is_full = messages >= self.most;
+        self.n_full += u32::from(is_full);
         self.quickest = self.quickest.min(took);
         let aim = (self.quickest * QUICKEST_CALLS).clamp(BRIEF, A_MOMENT);
-        if took > 2 * aim {
-            self.most = ((messages as f64 * aim.div_duration_f64(took)) as usize).max(1);
-        } else if took < aim / 2 && messages >= self.most {
+        if self.n_full >= ANEW_AFTER || took > 2 * A_MOMENT {
+            self.begin();
+        } else if took > 2 * aim {
+            self.most = (messages / 2).max(1);
+        } else if took < aim / 2 && is_full {
             self.quick += 1;
             if self.most * 2 < self.too_much || self.quick >= QUICK_CALLS {
                 (self.most, self.quick) = (self.most * 2, 0);
@@ -131,6 +146,12 @@ impl Clock {
         now.duration_since(std::mem::replace(&mut self.at, now))
     }
 
+    /// The time since the last call does not count.
+    pub(crate) fn skip(&mut self) {
+        let skipped = self.lap();
+        self.began += skipped;
+    }
+
     /// So much was spent in a call that broke.
     pub(crate) fn lose(&mut self, time: Duration) {
         self.lost += time;
@@ -154,7 +175,7 @@ mod tests {
 
     /// How many of a thousand messages a call gets in the end, where each call and each message cost so many microseconds.
     fn settles_at(pace: &mut Pace, call: u64, message: u64) -> usize {
-        for _ in 0..20 {
+        for _ in 0..ANEW_AFTER + 20 {
             let messages = pace.most.min(1000);
             pace.went(messages, Duration::from_micros(call + message * messages as u64));
         }
@@ -169,15 +190,9 @@ mod tests {
     }
 
     #[test]
-    fn they_follow_what_messages_cost() {
+    fn they_follow_what_messages_and_calls_cost() {
         let mut pace = Pace::ONCE_LONG;
-        assert_eq!([2, 50, 0].map(|message| settles_at(&mut pace, 1, message)), [32, 2, 1000]);
-    }
-
-    #[test]
-    fn one_long_call_changes_nothing() {
-        let mut pace = Pace::ONCE_LONG;
-        pace.went(1000, LONG);
-        assert_eq!(pace.most, usize::MAX);
+        let costs = [(1, 2), (1, 50), (100, 0)];
+        assert_eq!(costs.map(|(call, message)| settles_at(&mut pace, call, message)), [32, 8, 1000]);
     }
 }

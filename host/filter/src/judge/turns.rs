@@ -185,6 +185,20 @@ fn calls_become_as_small_as_the_deadline_wants_and_large_again() {
 }
 
 #[test]
+fn after_two_long_calls_a_filter_gets_fewer_messages_a_call() {
+    const MESSAGES: usize = 20;
+    let pace = Arc::new(Pace { most: AtomicUsize::new(usize::MAX), ..Pace::default() });
+    let (chain, mut worker) = (chain(&pace, Duration::from_micros(100)).pin(), Worker::default());
+    let mut messages = chain.view();
+    messages.append(MESSAGES);
+    let calls = [(); 3].map(|()| {
+        assert_eq!(worker.judge(&chain, &messages), Judgement::Judged(verdicts(MESSAGES)));
+        pace.calls.swap(0, Ordering::Relaxed)
+    });
+    assert!(matches!(calls, [1, 1, 5..=MESSAGES]), "{calls:?}");
+}
+
+#[test]
 fn a_turn_ends_within_a_batch_and_the_next_goes_on_there() {
     const MESSAGES: usize = 40;
     let pace = Arc::new(Pace { most: AtomicUsize::new(10), ..Pace::default() });
