@@ -1,8 +1,8 @@
 //! What others notice of a component that is built to make compilers suffer: the time from publishing to
 //! delivery of a filtered topic while weir compiles it, beside the same without.
 //!
-//! A round lasts from the upload until the best code is in force, and the next one as long without. Its first two seconds, with
-//! the upload and the first code, are held to the bar by themselves, too.
+//! A round lasts from the upload until the best code is in force. As long a time without lies around it, two seconds of that
+//! before. Its first two seconds, with the upload and the first code, are held to the bar by themselves, too: against those two.
 //!
 //! Rounds of both follow each other, so that a machine that changes its speed changes it for both; the ratio
 //! is the median of the ratios of neighbouring rounds. Publisher, consumer and weir share the machine.
@@ -22,7 +22,7 @@ const TOPIC: &str = "persistent://public/default/steady";
 const CLASS: &str = "demo.UrgentWest";
 const HARD: &str = "demo.Hard";
 
-const PAIRS: usize = 7;
+const PAIRS: usize = 15;
 /// A round is made of parts of this length.
 const PART: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(1);
@@ -61,11 +61,12 @@ fn measure() -> Option<bool> {
 
     // The first one meets cold caches on both sides.
     part();
-    let mut rows = ["alone", "beside", "its first two seconds"].map(Row::new);
+    let mut rows = ["alone", "beside", "two seconds before", "its first two seconds"].map(Row::new);
     let mut seconds = 0;
     for salt in (1..).take(PAIRS) {
         // Other bytes each time: nothing is found compiled.
         let salted = artifacts::salted(&hard, salt);
+        let mut alone = vec![part(), part()];
         let mut beside = thread::scope(|scope| {
             scope.spawn(|| weir.register(HARD, &salted).ok());
             vec![part(), part()]
@@ -76,9 +77,10 @@ fn measure() -> Option<bool> {
         }
         assert!(beside.len() > 2, "not measured: it was compiled within two seconds");
         let _ = weir.call("DELETE", &format!("/weir/v1/extensions/{HARD}"), b"").ok();
-        let alone: Vec<_> = beside.iter().map(|_| part()).collect();
+        alone.resize_with(beside.len(), &mut part);
         seconds += beside.len();
-        for (row, mut times) in rows.iter_mut().zip([alone.concat(), beside.concat(), beside[..2].concat()]) {
+        for (row, parts) in rows.iter_mut().zip([&alone[..], &beside[..], &alone[..2], &beside[..2]]) {
+            let mut times = parts.concat();
             row.middles.push(percentile(&mut times, 0.5));
             row.tails.push(percentile(&mut times, 0.99));
         }
@@ -90,16 +92,15 @@ fn measure() -> Option<bool> {
         seconds / PAIRS
     );
     println!("{:<24}{:>10}{:>10}", "", "p50", "p99");
-    let [alone, beside @ ..] = &rows;
-    for Row { name, middles, tails } in &rows {
-        let (middle, tail) = (median(middles.iter().copied()), median(tails.iter().copied()));
-        println!(
-            "{name:<24}{middle:>10.0}{tail:>10.0}{:>9.2}x{:>9.2}x",
-            ratio(middles, &alone.middles),
-            ratio(tails, &alone.tails)
-        );
+    let mut held = true;
+    for pair @ [alone, _] in rows.as_chunks().0 {
+        for Row { name, middles, tails } in pair {
+            let (middle, tail) = (median(middles.iter().copied()), median(tails.iter().copied()));
+            let (of_middles, of_tails) = (ratio(middles, &alone.middles), ratio(tails, &alone.tails));
+            println!("{name:<24}{middle:>10.0}{tail:>10.0}{of_middles:>9.2}x{of_tails:>9.2}x");
+            held &= of_tails <= BAR;
+        }
     }
-    let held = beside.iter().all(|row| ratio(&row.tails, &alone.tails) <= BAR);
     println!("p99 of both: bar {BAR}x {}", if held { "held" } else { "NOT HELD" });
     Some(held)
 }
