@@ -76,6 +76,8 @@ impl Named {
 pub(crate) enum Place {
     /// Among those that a constant declares.
     Declared(usize),
+    /// The same, of a [`Field::Property`] that is read as text or a [`Field::Number`] that is read as a number.
+    Property(usize),
     /// Among all.
     Added(usize),
 }
@@ -218,6 +220,12 @@ impl Fields {
     /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.len + self.configured.len()
+    }
+
+    /// Those that a constant may have, by slot.
+    #[cfg(any(target_family = "wasm", test))]
+    pub(crate) fn declared(&self) -> &[Field] {
+        &self.declared[..self.len]
     }
 
     /// The slot of what has such a name.

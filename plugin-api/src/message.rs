@@ -193,6 +193,7 @@ impl<'a> Message<'a> {
     #[inline(always)]
     fn named(&self, named: Named, name: &str) -> Place {
         match self.declared.slot_of_named(named, name) {
+            Some(slot) if matches!(named, Named::Property | Named::Number) => Place::Property(slot),
             Some(slot) => Place::Declared(slot),
             None => self.added_by_name(named, name),
         }

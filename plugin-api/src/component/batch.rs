@@ -5,7 +5,7 @@
 
 use std::ptr;
 
-use crate::field::{Fields, Place};
+use crate::field::{Field, Fields, Place};
 use crate::verdict::Error;
 
 /// The layout that this crate reads.
@@ -33,7 +33,8 @@ struct Column {
 /// looked at. In WebAssembly each branch, and each value that a loop holds, costs several times what it does elsewhere.
 #[derive(Clone, Copy)]
 struct Cells {
-    /// Of a row's number, which gives its cell: 0 where one stands for all.
+    /// Of a row's number, which gives its cell: 0 where one stands for all. Declared properties, which are read most, have
+    /// offsets and data for each row whatever it is.
     mask: u32,
     /// Null if all are present.
     presence: *const u8,
@@ -52,6 +53,8 @@ const ABSENT: Column = Column { bytes: MISSING, text: MISSING, number: MISSING }
 pub(crate) struct Batch {
     len: u32,
     columns: Vec<Column>,
+    /// The first slots' fields, each with room for cells that the host has sent once for all rows, or not at all.
+    declared: Vec<(Field, Vec<u8>)>,
 }
 
 /// The columns of fields that a constant declares, for a loop over rows: on the stack, where the compiler knows
@@ -59,9 +62,10 @@ pub(crate) struct Batch {
 pub(crate) struct Declared([Column; Fields::MAX]);
 
 impl Batch {
-    /// An empty batch for a filter that reads so many fields.
-    pub(crate) fn new(fields: usize) -> Self {
-        Self { len: 0, columns: vec![ABSENT; fields] }
+    /// An empty batch for a filter that reads these fields.
+    pub(crate) fn new(fields: &Fields) -> Self {
+        let declared = fields.declared().iter().map(|field| (*field, Vec::new())).collect();
+        Self { len: 0, columns: vec![ABSENT; fields.len()], declared }
     }
 
     /// Reads the header and the columns' places.
@@ -109,6 +113,15 @@ impl Batch {
                     }
                 }
             }
+            for ((field, room), Column { text, number, .. }) in
+                self.declared.iter_mut().zip(&mut self.columns)
+            {
+                match field {
+                    Field::Property(_) if text.mask == 0 => text.repeat_text(self.len, room),
+                    Field::Number(_) if number.mask == 0 => number.repeat_number(self.len, room),
+                    _ => {}
+                }
+            }
         }
         Ok(())
     }
@@ -128,10 +141,51 @@ impl Batch {
         Declared(declared)
     }
 
-    /// The messages of the batch that was read last, in order.
+    /// The `nth` message from `first` on, of the batch that was read last. Apart, so that what rows share is added once.
+    ///
+    /// # Safety
+    /// There is such a message.
     #[inline(always)]
-    pub(crate) fn rows<'a>(&'a self, declared: &'a Declared) -> impl Iterator<Item = Row<'a>> {
-        (0..self.len).map(|index| Row { batch: self, declared, index })
+    pub(crate) unsafe fn row<'a>(&'a self, declared: &'a Declared, first: usize, nth: usize) -> Row<'a> {
+        Row { batch: self, declared, first, nth }
+    }
+}
+
+impl Cells {
+    /// Has its first cell lie in `room`, `n` times.
+    ///
+    /// # Safety
+    /// It has a cell of text.
+    #[cold]
+    unsafe fn repeat_text(&mut self, n: u32, room: &mut Vec<u8>) {
+        // SAFETY: the caller's promise.
+        let text = unsafe { self.bytes(self.offsets) };
+        // It panics where the offsets would not do.
+        let data = text.repeat(n as usize);
+        *room = (0..=n).flat_map(|row| (row * text.len() as u32).to_le_bytes()).chain(data).collect();
+        (self.offsets, self.data) = (room.as_ptr(), room[4 * (n as usize + 1)..].as_ptr());
+    }
+
+    /// As [`repeat_text`](Self::repeat_text), of a number.
+    #[cold]
+    unsafe fn repeat_number(&mut self, n: u32, room: &mut Vec<u8>) {
+        // SAFETY: the caller's promise.
+        *room = unsafe { std::slice::from_raw_parts(self.data, 8) }.repeat(n as usize);
+        self.data = room.as_ptr();
+    }
+
+    /// # Safety
+    /// `offsets` points to the two of one of its cells, which are bytes or text.
+    #[inline(always)]
+    unsafe fn bytes<'a>(&self, offsets: *const u8) -> &'a [u8] {
+        // SAFETY: offsets are in range.
+        unsafe {
+            let (start, end) = (read_u32(offsets) as usize, read_u32(offsets.add(4)) as usize);
+            let bytes = self.data.add(start);
+            // Or the option that it goes into would be looked at for each cell.
+            std::hint::assert_unchecked(!bytes.is_null());
+            std::slice::from_raw_parts(bytes, end - start)
+        }
     }
 }
 
@@ -139,14 +193,15 @@ impl Batch {
 pub(crate) struct Row<'a> {
     batch: &'a Batch,
     declared: &'a Declared,
-    index: u32,
+    first: usize,
+    nth: usize,
 }
 
 impl<'a> Row<'a> {
     #[inline(always)]
     fn column(&self, place: Place) -> &'a Column {
         match place {
-            Place::Declared(slot) => &self.declared.0[slot],
+            Place::Declared(slot) | Place::Property(slot) => &self.declared.0[slot],
             Place::Added(slot) => &self.batch.columns[slot],
         }
     }
@@ -154,7 +209,16 @@ impl<'a> Row<'a> {
     /// This row's cell in a column.
     #[inline(always)]
     fn cell(&self, column: &Cells) -> usize {
-        (self.index & column.mask) as usize
+        (self.first + self.nth) & column.mask as usize
+    }
+
+    /// Where its cell lies in a section of a column that has so many bytes for each.
+    #[inline(always)]
+    fn within(&self, place: Place, column: &Cells, section: *const u8, each: usize) -> *const u8 {
+        match place {
+            Place::Property(_) => section.wrapping_add(each * self.first).wrapping_add(each * self.nth),
+            Place::Declared(_) | Place::Added(_) => section.wrapping_add(each * self.cell(column)),
+        }
     }
 
     #[inline(always)]
@@ -167,36 +231,32 @@ impl<'a> Row<'a> {
     /// # Safety
     /// The cells are bytes or text.
     #[inline(always)]
-    unsafe fn slice(&self, column: &Cells) -> Option<&'a [u8]> {
-        // SAFETY: each cell of these types has two offsets, in range.
-        let bytes = unsafe {
-            let offsets = column.offsets.add(4 * self.cell(column));
-            let (start, end) = (read_u32(offsets) as usize, read_u32(offsets.add(4)) as usize);
-            let bytes = column.data.add(start);
-            // Or the option that it goes into would be looked at for each cell.
-            std::hint::assert_unchecked(!bytes.is_null());
-            std::slice::from_raw_parts(bytes, end - start)
-        };
+    unsafe fn slice(&self, place: Place, column: &Cells) -> Option<&'a [u8]> {
+        // SAFETY: each cell of these types has two offsets.
+        let bytes = unsafe { column.bytes(self.within(place, column, column.offsets, 4)) };
         if bytes.is_empty() { self.is_present(column).then_some(&[]) } else { Some(bytes) }
     }
 
     #[inline(always)]
     pub(crate) fn bytes(&self, place: Place) -> Option<&'a [u8]> {
         // SAFETY: they are.
-        unsafe { self.slice(&self.column(place).bytes) }
+        unsafe { self.slice(place, &self.column(place).bytes) }
     }
 
     #[inline(always)]
     pub(crate) fn text(&self, place: Place) -> Option<&'a str> {
         // SAFETY: cells of text are valid UTF-8.
-        unsafe { self.slice(&self.column(place).text).map(|bytes| std::str::from_utf8_unchecked(bytes)) }
+        unsafe {
+            self.slice(place, &self.column(place).text).map(|bytes| std::str::from_utf8_unchecked(bytes))
+        }
     }
 
     #[inline(always)]
     pub(crate) fn number(&self, place: Place) -> Option<i64> {
         let column = &self.column(place).number;
         // SAFETY: a column of this type has eight bytes for each cell; they may be unaligned.
-        match i64::from_le(unsafe { ptr::read_unaligned(column.data.add(8 * self.cell(column)).cast()) }) {
+        match i64::from_le(unsafe { ptr::read_unaligned(self.within(place, column, column.data, 8).cast()) })
+        {
             0 => self.is_present(column).then_some(0),
             number => Some(number),
         }
@@ -205,7 +265,7 @@ impl<'a> Row<'a> {
     /// The payload, asked for.
     #[cfg(target_family = "wasm")]
     pub(crate) fn payload(&self) -> Result<std::borrow::Cow<'a, [u8]>, Error> {
-        super::imports::payload(self.index).map(std::borrow::Cow::Owned)
+        super::imports::payload((self.first + self.nth) as u32).map(std::borrow::Cow::Owned)
     }
 }
 

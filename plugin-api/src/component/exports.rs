@@ -65,7 +65,7 @@ impl<F: MessageFilter> Filter<F> {
         match ready {
             Ok(ready) => {
                 let fields = ready.reads.to_json();
-                let batch = Batch::new(ready.reads.len());
+                let batch = Batch::new(&ready.reads);
                 // SAFETY: exports do not nest.
                 unsafe { *self.0.get() = Some((ready, batch)) };
                 result(OK, fields.into_bytes())
@@ -95,17 +95,21 @@ impl<F: MessageFilter> Filter<F> {
             answer.resize(n, 0);
         }
         let declared = batch.declared(Ready::<F>::READS.len());
-        let (mut rows, codes) = (batch.rows(&declared).enumerate(), &mut answer[..n]);
+        let (mut first, codes) = (0, &mut answer[..n]);
         'rows: loop {
-            for _ in 0..AT_ONCE {
-                let Some((nth, row)) = rows.next() else { break 'rows };
-                let message = Message::new(row, Ready::<F>::READS, reads);
-                let (code, delay) = encode(filter.judge(&message));
-                codes[nth] = code;
+            // SAFETY: the round before has found all of its rows.
+            let codes = unsafe { codes.get_unchecked_mut(first..) };
+            for nth in 0..AT_ONCE {
+                let Some(to) = codes.get_mut(nth) else { break 'rows };
+                // SAFETY: there are as many codes as rows.
+                let row = unsafe { batch.row(&declared, first, nth) };
+                let (code, delay) = encode(filter.judge(&Message::new(row, Ready::<F>::READS, reads)));
+                *to = code;
                 if code == 2 {
                     later::push(delay);
                 }
             }
+            first += AT_ONCE;
         }
         let len = n + later::write_at(n, answer);
         // SAFETY: messages were borrowed for one judgement each.

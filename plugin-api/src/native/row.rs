@@ -55,7 +55,7 @@ impl<'a> Row<'a> {
     #[inline(always)]
     fn value(&self, place: Place) -> Value<'a> {
         let column = match place {
-            Place::Declared(slot) => self.declared.0[slot],
+            Place::Declared(slot) | Place::Property(slot) => self.declared.0[slot],
             Place::Added(slot) => self.columns[slot].as_slice(),
         };
         debug_assert!((self.index as usize) < column.len());

@@ -5,7 +5,10 @@ use super::*;
 /// All rows, as if a constant declared two fields.
 fn rows(batch: &Batch) -> Vec<Read<'_>> {
     let declared = Box::leak(Box::new(batch.declared(2)));
-    batch.rows(declared).map(Read).collect()
+    // SAFETY: it has so many.
+    (0..batch.len() as usize)
+        .map(|row| Read(unsafe { batch.row(declared, row - row % 3, row % 3) }))
+        .collect()
 }
 
 /// A row by slots.
@@ -27,6 +30,11 @@ impl<'a> Read<'a> {
 
 fn place(slot: usize) -> Place {
     if slot < 2 { Place::Declared(slot) } else { Place::Added(slot) }
+}
+
+/// So many fields: a property as text, one as a number, and so on.
+fn properties(n: usize) -> Fields {
+    [Field::Property("a"), Field::Number("b")].into_iter().cycle().take(n).fold(Fields::NONE, Fields::and)
 }
 
 /// A column as the contract draws it.
@@ -98,7 +106,7 @@ fn check(fields: usize, n: u32, columns: &[Written], rows: impl Fn(&Batch)) {
     for shift in 0..2 {
         let mut shifted = vec![0; shift];
         shifted.extend_from_slice(&bytes);
-        let mut batch = Batch::new(fields);
+        let mut batch = Batch::new(&properties(fields));
         // SAFETY: `encode` writes a batch, and `shifted` outlives it.
         unsafe { batch.read(shifted.as_ptr().add(shift), bytes.len()) }.unwrap();
         assert_eq!(batch.len(), n);
@@ -154,6 +162,38 @@ fn a_constant_is_every_rows() {
 }
 
 #[test]
+fn declared_properties_have_a_cell_for_each_row_however_they_were_sent() {
+    let constant = |column| Written { flags: CONSTANT | ALL_PRESENT, ..column };
+    let each = Written { flags: 0, presence: vec![0b1101], ..numbers(1, &[0, 0, 7, 8]) };
+    for (columns, texts, wholes) in [
+        (
+            vec![column(0, UTF8, &[Some("us"), None, Some(""), Some("eu")]), each],
+            [Some("us"), None, Some(""), Some("eu")],
+            [Some(0), None, Some(7), Some(8)],
+        ),
+        (
+            vec![constant(column(0, UTF8, &[Some("us")])), constant(numbers(1, &[7]))],
+            [Some("us"); 4],
+            [Some(7); 4],
+        ),
+        (
+            vec![constant(column(0, UTF8, &[Some("")])), constant(numbers(1, &[0]))],
+            [Some(""); 4],
+            [Some(0); 4],
+        ),
+        (vec![], [None; 4], [None; 4]),
+    ] {
+        check(2, 4, &columns, |batch| {
+            let read = |row: &Read<'_>| {
+                (row.0.text(Place::Property(0)).map(str::to_owned), row.0.number(Place::Property(1)))
+            };
+            let expected = texts.map(|text| text.map(str::to_owned)).into_iter().zip(wholes);
+            assert_eq!(rows(batch).iter().map(read).collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+        });
+    }
+}
+
+#[test]
 fn a_column_that_is_not_there_is_missing() {
     check(3, 1, &[column(1, UTF8, &[Some("x")])], |batch| {
         let row = &rows(batch)[0];
@@ -181,7 +221,7 @@ fn a_column_of_a_later_minor_is_passed_over() {
 fn nothing_is_left_of_the_batch_before() {
     let first = encode(1, &[column(0, UTF8, &[Some("old")])]);
     let second = encode(1, &[]);
-    let mut batch = Batch::new(1);
+    let mut batch = Batch::new(&properties(1));
     // SAFETY: `encode` writes batches, and both outlive it.
     unsafe {
         batch.read(first.as_ptr(), first.len()).unwrap();
@@ -194,7 +234,7 @@ fn nothing_is_left_of_the_batch_before() {
 fn a_batch_of_another_major_is_refused() {
     let mut bytes = encode(1, &[]);
     bytes[0] = 2;
-    let mut batch = Batch::new(0);
+    let mut batch = Batch::new(&properties(0));
     // SAFETY: only the header is read.
     let error = unsafe { batch.read(bytes.as_ptr(), bytes.len()) }.unwrap_err();
     assert!(error.sentence().contains("layout"), "{error}");
