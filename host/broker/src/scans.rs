@@ -3,7 +3,8 @@
 //! Giving way in between ([`weir_filter::Courtesy`]) is not enough where they keep every processor busy, and of no use to a message
 //! that waits for a judging thread. So as long as other topics get messages, or siblings that have no filter or keep up,
 //! those that are behind or whose batches take long take turns, in one place fewer than there are of those. With nobody else
-//! there they have all; as does one that would not catch up otherwise.
+//! there they have all; as does one that would not catch up otherwise. They take turns then, too, in places enough for that:
+//! who waited for a judging thread instead would hold what he has read, and others on his connection would wait for the room.
 //!
 //! Growth: a place in a queue for each of them.
 
@@ -36,14 +37,24 @@ const PATIENCE: f64 = 2.0;
 /// Who is behind takes turns as long as he judges so many times what his topic gets.
 const CATCHES_UP: u64 = 2;
 
+/// So many places keep a judging thread busy: one reads while the other one is judged.
+const PLACES_PER_THREAD: usize = 2;
+
 /// Of all topics.
 pub(crate) struct Scans {
-    places: Arc<Semaphore>,
-    n_places: usize,
+    /// Leave a processor to others.
+    few: Places,
+    /// Keep all judging threads busy.
+    plenty: Places,
     /// Those who have a turn, or wait for one.
     in_line: Count,
     /// Topics without a scan that got a message. Held for moments.
     others: Mutex<Neighbours>,
+}
+
+struct Places {
+    free: Arc<Semaphore>,
+    n: usize,
 }
 
 /// Of one topic.
@@ -94,7 +105,8 @@ struct Behind {
 struct Turn {
     begun: Instant,
     /// None if it would have had to wait too long.
-    _place: Option<OwnedSemaphorePermit>,
+    #[cfg_attr(not(test), expect(dead_code, reason = "it is held"))]
+    place: Option<OwnedSemaphorePermit>,
     _in_line: Arc<()>,
 }
 
@@ -104,11 +116,18 @@ impl Count {
     }
 }
 
+impl Places {
+    fn new(n: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(n)), n }
+    }
+}
+
 impl Scans {
     pub(crate) fn new(judging_threads: usize) -> Self {
-        let n_places = (available_parallelism().map_or(1, usize::from).min(judging_threads) - 1).max(1);
-        let places = Arc::new(Semaphore::new(n_places));
-        Self { places, n_places, in_line: Count::default(), others: Mutex::default() }
+        let few =
+            Places::new((available_parallelism().map_or(1, usize::from).min(judging_threads) - 1).max(1));
+        let plenty = Places::new(judging_threads * PLACES_PER_THREAD);
+        Self { few, plenty, in_line: Count::default(), others: Mutex::default() }
     }
 }
 
@@ -194,7 +213,7 @@ impl Scan {
 
     /// Whether it may keep a second processor busy, by reading ahead.
     pub(crate) fn has_room(&self, all: &Scans) -> bool {
-        self.turn.is_none() || all.places.available_permits() > 0
+        self.turn.is_none() || all.few.free.available_permits() > 0
     }
 
     /// It needs no processor for now.
@@ -224,16 +243,18 @@ impl Scan {
             behind.since.elapsed() >= A_WHILE
                 && behind.judged < (topic.appended - behind.appended) * CATCHES_UP
         };
-        if self.turn.is_some() || !topic.has_others_beside() || self.behind.as_ref().is_some_and(is_losing) {
+        if self.turn.is_some() {
             return;
         }
-        let Scans { places, n_places, in_line, .. } = topic.all;
+        let Scans { few, plenty, in_line, .. } = topic.all;
+        let leaves_room = topic.has_others_beside() && !self.behind.as_ref().is_some_and(is_losing);
+        let places = if leaves_room { few } else { plenty };
         let _in_line = Arc::clone(&in_line.0);
-        let rounds = PATIENCE * in_line.get() as f64 / *n_places as f64;
+        let rounds = PATIENCE * in_line.get() as f64 / places.n as f64;
         let patience = self.last_turn.unwrap_or(FIRST_TURN).mul_f64(rounds);
-        let place = timeout(patience, Arc::clone(places).acquire_owned()).await;
-        let _place = place.ok().map(|place| place.expect("the semaphore is never closed"));
-        self.turn = Some(Turn { begun: Instant::now(), _place, _in_line });
+        let place = timeout(patience, Arc::clone(&places.free).acquire_owned()).await;
+        let place = place.ok().map(|place| place.expect("the semaphore is never closed"));
+        self.turn = Some(Turn { begun: Instant::now(), place, _in_line });
     }
 }
 
@@ -255,11 +276,12 @@ mod tests {
         all
     }
 
-    /// Whether it judges in a turn, which then ends; `None` if it waits for one.
-    async fn takes_turn(scan: &mut Scan, topic: Scanned<'_>, is_behind: bool) -> Option<bool> {
+    /// Whether it judges in one of the few places, which it then leaves; `None` if it waits for a place.
+    async fn leaves_room(scan: &mut Scan, topic: Scanned<'_>, is_behind: bool) -> Option<bool> {
         scan.note_read(topic, is_behind);
         timeout(Duration::ZERO, scan.before_judging(topic)).await.ok()?;
-        Some(scan.turn.take().is_some())
+        let place = scan.turn.take().and_then(|turn| turn.place);
+        Some(place.is_some_and(|place| Arc::ptr_eq(place.semaphore(), &topic.all.few.free)))
     }
 
     #[tokio::test]
@@ -268,13 +290,13 @@ mod tests {
         let [mut scan, mut others] = <[Scan; 2]>::default();
         let hot = hot(&all, &of_hot);
         let other = Scanned { id: QUIET, scans: &of_other, ..hot };
-        takes_turn(&mut others, other, true).await;
+        leaves_room(&mut others, other, true).await;
         hot.note_message();
         other.note_message();
-        assert_eq!(takes_turn(&mut scan, hot, true).await, Some(false));
+        assert_eq!(leaves_room(&mut scan, hot, true).await, Some(false));
         others.rest();
         other.note_message();
-        assert_eq!(takes_turn(&mut scan, hot, true).await, Some(true));
+        assert_eq!(leaves_room(&mut scan, hot, true).await, Some(true));
     }
 
     #[tokio::test]
@@ -283,16 +305,28 @@ mod tests {
             let (all, scans) = (Scans::new(2), TopicScans::default());
             let (topic, [mut scan, mut sibling]) = (hot(&all, &scans), <[Scan; 2]>::default());
             for is_behind in [true, true, false] {
-                takes_turn(&mut sibling, topic, is_behind).await;
-                assert_eq!(takes_turn(&mut scan, topic, true).await, Some(false));
+                leaves_room(&mut sibling, topic, is_behind).await;
+                assert_eq!(leaves_room(&mut scan, topic, true).await, Some(false));
             }
             if is_filtered {
                 sibling.before_judging(topic).await;
             } else {
                 sibling.unfiltered(topic);
             }
-            assert_eq!(takes_turn(&mut scan, topic, true).await, Some(true));
+            assert_eq!(leaves_room(&mut scan, topic, true).await, Some(true));
         }
+    }
+
+    #[tokio::test]
+    async fn with_nobody_beside_them_only_so_many_read_as_keep_the_threads_busy() {
+        let (all, scans) = (Scans::new(2), TopicScans::default());
+        let mut many = [(); 5].map(|()| Scan { last_turn: Some(LONG), ..Scan::default() });
+        let mut read = Vec::new();
+        for scan in &mut many {
+            scan.note_read(hot(&all, &scans), true);
+            read.push(timeout(Duration::ZERO, scan.before_read(hot(&all, &scans))).await.is_ok());
+        }
+        assert_eq!(read, [true, true, true, true, false]);
     }
 
     #[tokio::test]
@@ -300,30 +334,30 @@ mod tests {
         let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         scan.note_read(hot(&all, &scans), true);
         scan.before_read(hot(&all, &scans)).await;
-        assert_eq!(scan.read(async { all.places.available_permits() }).await, 0);
-        drop(timeout(A_WHILE * 60, scan.read(all.places.acquire())).await.unwrap());
+        assert_eq!(scan.read(async { all.few.free.available_permits() }).await, 0);
+        drop(timeout(A_WHILE * 60, scan.read(all.few.free.acquire())).await.unwrap());
     }
 
     #[tokio::test]
-    async fn who_keeps_up_takes_turns_after_two_long_batches() {
+    async fn who_keeps_up_leaves_room_after_two_long_batches() {
         let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         for (took, takes) in [(LONG, false), (LONG, true), (A_MOMENT, false)] {
             scan.judged(1, took);
-            assert_eq!(takes_turn(&mut scan, hot(&all, &scans), false).await, Some(takes));
+            assert_eq!(leaves_room(&mut scan, hot(&all, &scans), false).await, Some(takes));
             scan.idle();
             assert_eq!(scans.at_work.get(), usize::from(takes));
         }
     }
 
     #[tokio::test]
-    async fn who_would_not_catch_up_takes_no_turns() {
+    async fn who_would_not_catch_up_leaves_no_room() {
         let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
-        assert_eq!(takes_turn(&mut scan, hot(&all, &scans), true).await, Some(true));
+        assert_eq!(leaves_room(&mut scan, hot(&all, &scans), true).await, Some(true));
         scan.behind.as_mut().unwrap().since -= A_WHILE;
         scan.judged(100, LONG);
         for (appended, takes) in [(50, true), (51, false)] {
             let topic = Scanned { appended, ..hot(&all, &scans) };
-            assert_eq!(takes_turn(&mut scan, topic, true).await, Some(takes));
+            assert_eq!(leaves_room(&mut scan, topic, true).await, Some(takes));
         }
         // A consumer that runs out of permits does not make that forgotten; one that was away does.
         let topic = Scanned { appended: 51, ..hot(&all, &scans) };
@@ -331,7 +365,7 @@ mod tests {
             scan.rest();
             scan.behind.as_mut().unwrap().rests_since = Some(rested);
             scan.before_read(topic).await;
-            assert_eq!(takes_turn(&mut scan, topic, true).await, Some(takes));
+            assert_eq!(leaves_room(&mut scan, topic, true).await, Some(takes));
         }
     }
 
@@ -343,9 +377,9 @@ mod tests {
             [LONG, LONG, A_MOMENT].map(|took| Scan { last_turn: Some(took), ..Scan::default() });
         slow.take_turn(topic).await;
         assert!(!slow.has_room(&all));
-        assert_eq!(takes_turn(&mut other, topic, true).await, None);
+        assert_eq!(leaves_room(&mut other, topic, true).await, None);
         quick.take_turn(topic).await;
         slow.end_turn();
-        assert_eq!(takes_turn(&mut other, topic, true).await, Some(true));
+        assert_eq!(leaves_room(&mut other, topic, true).await, Some(true));
     }
 }
