@@ -90,6 +90,8 @@ pub(crate) struct Scan {
     n_long: u32,
     turn: Option<Turn>,
     last_turn: Option<Duration>,
+    /// Since its last read.
+    has_stepped_aside: bool,
 }
 
 struct Behind {
@@ -164,6 +166,12 @@ impl Scan {
         }
     }
 
+    /// Whether it leaves the line for room, to wait for its turn first: with room and without a turn, it would keep others in
+    /// that line. Once a read, or it might never have both.
+    pub(crate) fn steps_aside(&mut self) -> bool {
+        self.behind.is_some() && !std::mem::replace(&mut self.has_stepped_aside, true)
+    }
+
     /// Waits for a read; in its turn as long as that is quick.
     pub(crate) async fn read<T>(&mut self, read: impl Future<Output = T>) -> T {
         let mut read = pin!(read);
@@ -180,6 +188,7 @@ impl Scan {
     pub(crate) fn note_read(&mut self, topic: Scanned<'_>, is_behind: bool) {
         let new = || Behind { since: Instant::now(), appended: topic.appended, judged: 0, rests_since: None };
         self.behind = is_behind.then(|| self.behind.take().unwrap_or_else(new));
+        self.has_stepped_aside = false;
     }
 
     /// Before what was read is judged.
@@ -211,9 +220,9 @@ impl Scan {
         self.counted.is_some()
     }
 
-    /// Whether it may keep a second processor busy, by reading ahead.
+    /// Whether it may keep a second processor busy, by reading ahead. Not if it would wait for its next turn with that.
     pub(crate) fn has_room(&self, all: &Scans) -> bool {
-        self.turn.is_none() || all.few.free.available_permits() > 0
+        self.turn.is_none() || (all.few.free.available_permits() > 0 && all.in_line.get() <= all.plenty.n)
     }
 
     /// It needs no processor for now.
@@ -327,6 +336,20 @@ mod tests {
             read.push(timeout(Duration::ZERO, scan.before_read(hot(&all, &scans))).await.is_ok());
         }
         assert_eq!(read, [true, true, true, true, false]);
+        assert!(many[0].has_room(&all));
+        let [first, .., last] = &mut many;
+        let mut waits = pin!(last.before_read(hot(&all, &scans)));
+        assert!(timeout(Duration::ZERO, &mut waits).await.is_err());
+        assert!(!first.has_room(&all));
+    }
+
+    #[test]
+    fn who_is_behind_steps_aside_once_a_read() {
+        let (all, scans, mut scan) = (Scans::new(2), TopicScans::default(), Scan::default());
+        for is_behind in [true, true, false] {
+            scan.note_read(hot(&all, &scans), is_behind);
+            assert_eq!([scan.steps_aside(), scan.steps_aside()], [is_behind, false]);
+        }
     }
 
     #[tokio::test]

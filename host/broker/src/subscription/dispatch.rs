@@ -135,6 +135,9 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 wait(&subscription, Some(&mut last), until).await;
             }
             Work::Read { .. } | Work::Replay { .. } => {
+                if turns.is_in_line() && under_way.scan.steps_aside() {
+                    turns.leave();
+                }
                 if !turns.is_in_line() {
                     let turn = under_way.scan.before_read(subscription.topic.scanned());
                     subscription.stop.run_until_cancelled(turn).await;
