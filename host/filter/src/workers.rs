@@ -233,10 +233,7 @@ impl Workers {
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> Judging<T> {
-        let (tell, told) = oneshot::channel();
-        let (watched, judging) = Watched::new(chain, told);
-        self.queue(work, tell, Some(watched), None).await;
-        judging
+        self.queue_watched(chain, work, None).await
     }
 
     /// As [`judge`](Self::judge), for who has much to do: it leaves the spare thread to others.
@@ -245,9 +242,18 @@ impl Workers {
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> Judging<T> {
+        self.queue_watched(chain, work, Some(Arc::clone(&self.scans))).await
+    }
+
+    async fn queue_watched<T: Send + 'static>(
+        &self,
+        chain: &Pinned,
+        work: impl FnOnce(&mut Worker) -> T + Send + 'static,
+        scan: Option<Arc<()>>,
+    ) -> Judging<T> {
         let (tell, told) = oneshot::channel();
         let (watched, judging) = Watched::new(chain, told);
-        self.queue(work, tell, Some(watched), Some(Arc::clone(&self.scans))).await;
+        self.queue(work, tell, Some(watched), scan).await;
         judging
     }
 
