@@ -208,10 +208,6 @@ impl<'a> Properties<'a> for &[(&str, &'a str)] {
     }
 }
 
-/// As many rows are filled column by column: what is read of their messages then still lies in the
-/// nearest cache when the next column comes to it.
-const BLOCK: usize = 128;
-
 /// The row that is being filled. Cells not set are missing.
 pub struct Row<'m, 'a> {
     messages: &'m mut Messages<'a>,
@@ -341,24 +337,15 @@ impl<'a> Messages<'a> {
     pub fn fill_properties<P: Properties<'a>>(
         &mut self,
         first: usize,
-        mut lists: impl Iterator<Item = P> + Clone,
+        lists: impl Iterator<Item = P> + Clone,
     ) {
-        let Self { columns, wanted, rows, .. } = self;
-        let mut at = first;
-        while at < *rows {
-            let block = (*rows - at).min(BLOCK);
-            for wanted in &mut wanted.properties {
-                let column = &mut columns[usize::from(wanted.column)];
-                if column.len() != at {
-                    column.truncate(at);
-                    column.extend_to(at);
-                }
-                wanted.fill(column, block, lists.clone());
+        for wanted in &mut self.wanted.properties {
+            let column = &mut self.columns[usize::from(wanted.column)];
+            if column.len() != first {
+                column.truncate(first);
+                column.extend_to(first);
             }
-            at += block;
-            if at < *rows {
-                lists.by_ref().take(block).for_each(drop);
-            }
+            wanted.fill(column, self.rows - first, lists.clone());
         }
     }
 

@@ -5,8 +5,6 @@
 //! that is kept, and is written again if its bytes turned out to be more than foreseen. One that was filled in
 //! this form already, and of which all rows are asked for, is copied as a whole.
 
-use std::sync::Arc;
-
 use weir_plugin_api::native::{Slot, Value};
 
 use crate::filter::{Broke, BrokeKind};
@@ -33,7 +31,8 @@ const ALL_PRESENT: u8 = 2;
 /// The columns of one instance's batches, and the buffer they are written to.
 pub(super) struct Columns {
     columns: Vec<Column>,
-    buffer: Arc<Vec<u8>>,
+    /// As long as the longest batch so far was foreseen to be.
+    buffer: Vec<u8>,
 }
 
 struct Column {
@@ -83,7 +82,7 @@ impl Columns {
             },
             foreseen: 16,
         };
-        Self { columns: fields.iter().enumerate().map(column).collect(), buffer: Arc::default() }
+        Self { columns: fields.iter().enumerate().map(column).collect(), buffer: vec![0; HEADER] }
     }
 
     /// Writes `rows` of `messages`. Fields that the batch has no cells for have no column.
@@ -95,9 +94,8 @@ impl Columns {
         messages: &Messages<'_>,
         rows: &[u32],
         mapping: &Mapping,
-    ) -> Result<Arc<Vec<u8>>, Broke> {
-        // A call that broke may have kept the last one.
-        let buffer = Arc::make_mut(&mut self.buffer);
+    ) -> Result<&[u8], Broke> {
+        let buffer = &mut self.buffer;
         let n_columns = mapping.columns().flatten().count();
         let mut at = HEADER + DESCRIPTOR * n_columns;
         let mut descriptor = HEADER;
@@ -122,13 +120,11 @@ impl Columns {
             descriptor += DESCRIPTOR;
             at = described.end;
         }
-        buffer.resize(at, 0);
         buffer[..2].copy_from_slice(&LAYOUT.to_le_bytes());
         buffer[2..4].copy_from_slice(&short(n_columns).to_le_bytes()[..2]);
         buffer[4..8].copy_from_slice(&short(rows.len()).to_le_bytes());
         buffer[8..12].copy_from_slice(&short(at).to_le_bytes());
-        buffer[12..16].fill(0);
-        Ok(self.buffer.clone())
+        Ok(&buffer[..at])
     }
 }
 
@@ -150,7 +146,7 @@ fn too_large(n: usize) -> Broke {
 }
 
 impl Column {
-    /// What a column of `n` cells is foreseen to take. What it does not take is cleared in vain.
+    /// What a column of `n` cells is foreseen to take.
     fn room(&self, cells: &Cells<'_>, n: usize) -> usize {
         match cells {
             Cells::Texts(texts) if texts.ends().len() == n => room(n, texts.data().len()),

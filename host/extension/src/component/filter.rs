@@ -11,9 +11,8 @@ use crate::artifact::Limits;
 use crate::filter::{Broke, BrokeKind, MessageFilter, Verdict};
 use crate::message::{Field, Mapping, Messages};
 
-/// The batch goes in by `Arc`: its buffer is ours again after the call, and nothing is borrowed by a
-/// type that has to live longer.
-pub(super) type Judge = TypedFunc<(Arc<Vec<u8>>,), (Result<Vec<u8>, String>,)>;
+/// Such a function takes a batch of any lifetime: wasmtime has made its type so.
+pub(super) type Judge = TypedFunc<(&'static [u8],), (Result<Vec<u8>, String>,)>;
 
 pub(super) struct ComponentFilter {
     made: Made,

@@ -54,7 +54,7 @@ impl Raw {
             let judge = guest.function(origin.linked.exports.judge.as_ref().unwrap(), "judge").unwrap();
             (guest, judge)
         });
-        let judged = guest.call(&judge, (Arc::new(batch.to_vec()),), LIMITS.deadline).is_ok();
+        let judged = guest.call(&judge, (batch,), LIMITS.deadline).is_ok();
         if judged {
             self.instance = Some((guest, judge));
         }

@@ -211,22 +211,23 @@ pub(super) fn small_number(text: &str) -> Option<i64> {
 
 /// Appends the cells of up to `n` items, as long as each has one.
 #[inline(always)]
-pub(super) fn extend_while<T, C: Copy>(
+pub(super) fn extend_while<T, C>(
     cells: &mut Vec<C>,
     n: usize,
-    blank: C,
-    items: impl Iterator<Item = T>,
+    mut items: impl Iterator<Item = T>,
     mut cell: impl FnMut(T) -> Option<C>,
 ) {
-    let mut length = cells.len();
-    // Pushing would look for room each time.
-    cells.resize(length + n, blank);
-    for (to, item) in cells[length..].iter_mut().zip(items) {
-        let Some(cell) = cell(item) else { break };
-        *to = cell;
-        length += 1;
+    // Taken out, its length stays in a register; and the loop's end is the look for room that pushing needs.
+    let mut own = std::mem::take(cells);
+    let most = own.len() + n;
+    own.reserve(n);
+    while own.len() < own.capacity()
+        && let Some(cell) = items.next().and_then(&mut cell)
+    {
+        own.push(cell);
     }
-    cells.truncate(length);
+    own.truncate(most);
+    *cells = own;
 }
 
 #[inline(always)]
@@ -412,7 +413,7 @@ impl Numbers {
         items: impl Iterator<Item = T>,
         text: impl Fn(T) -> Option<&'t str>,
     ) {
-        extend_while(&mut self.data, n, [0; 8], items, |item| Some(small_number(text(item)?)?.to_le_bytes()));
+        extend_while(&mut self.data, n, items, |item| Some(small_number(text(item)?)?.to_le_bytes()));
     }
 
     /// Appends `n` numbers: one for each item, and missing ones where there are fewer.

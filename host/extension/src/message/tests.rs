@@ -108,7 +108,7 @@ fn names_of_one_length_are_told_apart() {
 
 #[test]
 fn a_column_is_filled_from_lists_in_any_order() {
-    // More rows than are filled at once, and the order changes with every third.
+    // The order changes with every third row.
     let values: Vec<String> = (0..100).map(|n| n.to_string()).collect();
     let list = |n: usize| {
         let mut list = vec![("region", &*values[n]), ("x", "y"), ("priority", &*values[99 - n])];
@@ -144,7 +144,7 @@ fn messages_that_are_alike_may_end_anywhere() {
         for (length, other) in
             (1..DIGITS.len()).flat_map(|length| others.iter().map(move |other| (length, other)))
         {
-            for at in [0, 1, 9, BLOCK - 1, BLOCK, 999] {
+            for at in [0, 1, 9, 998, 999] {
                 let mut lists: Vec<_> =
                     (0..1000).map(|n| vec![("amount", &DIGITS[..length + n / 700])]).collect();
                 lists[at].clone_from(other);
@@ -164,6 +164,41 @@ fn messages_that_are_alike_may_end_anywhere() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn names_of_each_length_are_told_from_those_that_are_nearly_the_same() {
+    const LETTERS: &str = "abcdefghijklmnopqrs";
+    for (new, length) in FORMS.into_iter().flat_map(|new| (1..LETTERS.len()).map(move |length| (new, length)))
+    {
+        let name = &LETTERS[..length];
+        let changed = (0..length).map(|at| format!("{}Z{}", &name[..at], &name[at + 1..]));
+        for other in changed.chain([length - 1, length + 1].map(|length| LETTERS[..length].to_owned())) {
+            let mut lists = [[(name, "x")]; 20];
+            lists[10][0].0 = &other;
+            let mut messages = new(fields(&[name])).recycle();
+            messages.append(lists.len());
+            messages.fill_properties(0, lists.iter().map(|list| &list[..]));
+            let found = [9, 10, 11].map(|row| messages.text(row, 0));
+            assert_eq!(found, [Some("x"), None, Some("x")], "{name} and {other}");
+        }
+    }
+}
+
+#[test]
+fn what_is_offered_for_more_rows_than_there_are_is_left_out() {
+    let fields: Arc<[Field]> = [Field::Number("n".into())].into();
+    for new in FORMS {
+        let mut messages = new(fields.clone());
+        // The second time there is room for more.
+        for n in [100, 10] {
+            messages = messages.recycle();
+            messages.append(n);
+            messages.fill_properties(0, std::iter::repeat(&[("n", "1")][..]));
+        }
+        messages.append(1);
+        assert_eq!([9, 10].map(|row| messages.cell(row, 0)), [Cell::Number(1), Cell::Missing]);
     }
 }
 

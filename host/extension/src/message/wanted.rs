@@ -104,15 +104,17 @@ impl WantedProperty {
     ) {
         // How a name is compared, and what is made of a value, is chosen once for all rows.
         match self.name.len() {
-            8..=16 => self.fill_by::<8, P>(column, n, lists),
-            4..=7 => self.fill_by::<4, P>(column, n, lists),
-            _ => self.fill_by::<0, P>(column, n, lists),
+            9..=16 => self.fill_by::<8, 2, P>(column, n, lists),
+            8 => self.fill_by::<8, 1, P>(column, n, lists),
+            5..=7 => self.fill_by::<4, 2, P>(column, n, lists),
+            4 => self.fill_by::<4, 1, P>(column, n, lists),
+            _ => self.fill_by::<0, 0, P>(column, n, lists),
         }
     }
 
-    /// Compares the first and the last N bytes of a name that has N to 2 N; all of it, if N is 0.
+    /// Compares a name by so many words of N bytes, the first and the last; by a call, if that is none.
     #[inline(always)]
-    fn fill_by<'a, const N: usize, P: Properties<'a>>(
+    fn fill_by<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &mut self,
         column: &mut Column<'a>,
         mut n: usize,
@@ -120,7 +122,7 @@ impl WantedProperty {
     ) {
         if n >= MANY {
             let before = column.len();
-            self.fill_alike::<N, P>(column, n, lists.clone());
+            self.fill_alike::<N, WORDS, P>(column, n, lists.clone());
             let filled = column.len() - before;
             if filled == n {
                 return;
@@ -129,39 +131,39 @@ impl WantedProperty {
             n -= filled;
         }
         match column {
-            Column::Slots(slots) if self.as_number => self.fill_slots::<N, P>(slots, n, lists, number_slot),
+            Column::Slots(slots) if self.as_number => {
+                self.fill_slots::<N, WORDS, P>(slots, n, lists, number_slot)
+            }
             Column::Slots(slots) => {
                 #[expect(clippy::redundant_closure, reason = "by its name it is called, row by row")]
-                self.fill_slots::<N, P>(slots, n, lists, |value| Slot::text(value));
+                self.fill_slots::<N, WORDS, P>(slots, n, lists, |value| Slot::text(value));
             }
             Column::Texts(texts) => {
-                while let Err(Full) = self.fill_texts::<N, P>(texts, n, lists.clone()) {
+                while let Err(Full) = self.fill_texts::<N, WORDS, P>(texts, n, lists.clone()) {
                     texts.make_room();
                 }
             }
-            Column::Numbers(numbers) => self.fill_numbers::<N, P>(numbers, n, lists),
+            Column::Numbers(numbers) => self.fill_numbers::<N, WORDS, P>(numbers, n, lists),
         }
     }
 
     /// Appends cells as long as messages are alike, as those of one producer mostly are: the property lies in the same place,
     /// and is as long. Such a loop calls nothing.
     #[inline(never)]
-    fn fill_alike<'a, const N: usize, P: Properties<'a>>(
+    fn fill_alike<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &self,
         column: &mut Column<'a>,
         n: usize,
         lists: impl Iterator<Item = P> + Clone,
     ) {
-        let (is_called, place) = (self.comparer::<N>(), self.place);
+        let (is_called, place) = (self.comparer::<N, WORDS>(), self.place);
         let value = move |list: P| is_called(list.name(place)?).then(|| list.value(place));
         match column {
             Column::Slots(slots) if self.as_number => {
-                extend_while(slots, n, Slot::MISSING, lists, |list| {
-                    Some(Slot::number(small_number(value(list)?)?))
-                });
+                extend_while(slots, n, lists, |list| Some(Slot::number(small_number(value(list)?)?)));
             }
             Column::Slots(slots) => {
-                extend_while(slots, n, Slot::MISSING, lists, |list| Some(Slot::text(value(list)?)));
+                extend_while(slots, n, lists, |list| Some(Slot::text(value(list)?)));
             }
             Column::Texts(texts) => match lists.clone().next().and_then(&value).map(str::len) {
                 Some(length @ 1) => texts.extend_alike::<_, 1>((n, length), lists, value),
@@ -177,7 +179,7 @@ impl WantedProperty {
     // Each loop is a function of its own, since it needs all registers.
 
     #[inline(never)]
-    fn fill_slots<'a, const N: usize, P: Properties<'a>>(
+    fn fill_slots<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &mut self,
         slots: &mut Vec<Slot<'a>>,
         n: usize,
@@ -188,7 +190,7 @@ impl WantedProperty {
         slots.resize(first + n, Slot::MISSING);
         let mut place = self.place;
         {
-            let mut value = self.finder::<N, P>(&mut place);
+            let mut value = self.finder::<N, WORDS, P>(&mut place);
             for (to, list) in slots[first..].iter_mut().zip(lists) {
                 if let Some(value) = value(list) {
                     *to = slot(value);
@@ -199,37 +201,37 @@ impl WantedProperty {
     }
 
     #[inline(never)]
-    fn fill_texts<'a, const N: usize, P: Properties<'a>>(
+    fn fill_texts<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &mut self,
         texts: &mut Texts,
         n: usize,
         lists: impl Iterator<Item = P>,
     ) -> Result<(), Full> {
         let mut place = self.place;
-        let filled = texts.extend(n, lists, self.finder::<N, P>(&mut place));
+        let filled = texts.extend(n, lists, self.finder::<N, WORDS, P>(&mut place));
         self.place = place;
         filled
     }
 
     #[inline(never)]
-    fn fill_numbers<'a, const N: usize, P: Properties<'a>>(
+    fn fill_numbers<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &mut self,
         numbers: &mut Numbers,
         n: usize,
         lists: impl Iterator<Item = P>,
     ) {
         let mut place = self.place;
-        numbers.extend(n, lists, self.finder::<N, P>(&mut place));
+        numbers.extend(n, lists, self.finder::<N, WORDS, P>(&mut place));
         self.place = place;
     }
 
     /// Finds its value among a message's properties, looking first where the message before had it.
     #[inline(always)]
-    fn finder<'s, 'a: 's, const N: usize, P: Properties<'a> + 's>(
+    fn finder<'s, 'a: 's, const N: usize, const WORDS: usize, P: Properties<'a> + 's>(
         &'s self,
         place: &'s mut usize,
     ) -> impl FnMut(P) -> Option<&'a str> + 's {
-        let is_called = self.comparer::<N>();
+        let is_called = self.comparer::<N, WORDS>();
         move |properties| match properties.name(*place) {
             Some(name) if is_called(name) => Some(properties.value(*place)),
             _ => {
@@ -241,12 +243,13 @@ impl WantedProperty {
 
     /// Whether a name is its own, with all that this takes at hand.
     #[inline(always)]
-    fn comparer<const N: usize>(&self) -> impl Fn(&[u8]) -> bool {
+    fn comparer<const N: usize, const WORDS: usize>(&self) -> impl Fn(&[u8]) -> bool {
         let (own, own_ends) = (self.name.as_bytes(), self.ends);
         // Said here, so that it is not checked for each row.
         assert!(own.len() >= N, "a name has its ends");
-        move |name| match N {
+        move |name| match WORDS {
             0 => *name == *own,
+            1 => name.len() == N && ends::<N>(name)[0] == own_ends[0],
             _ => {
                 name.len() == own.len()
                     && ends::<N>(name)[0] == own_ends[0]
