@@ -201,7 +201,7 @@ bench-rocketmq: guests rocketmq ## weir and RocketMQ's own filter server, beside
 
 # One selection of packages, that of `make test`: wasmtime is built once for all of it. A bar that is not
 # held fails the run, after all of it has been printed.
-BENCHES := judge chain evaluate register append archive object listing loopback many neighbour start swaps
+BENCHES := judge chain evaluate register append archive object listing loopback many neighbour siblings start swaps
 
 .PHONY: bench
 bench: bench-guests python s3 ## benchmarks: ratios measured side by side in one run

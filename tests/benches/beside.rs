@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::http;
 use weir_tests::load::{self, Ends, Entries, median, percentile};
+use weir_tests::process;
 use weir_tests::pulsar::{Connection, Fields, batch_entry_with, entry, kind};
 use weir_tests::standalone::Standalone;
 use weir_tests::weir::{Home, Weir};
@@ -48,7 +49,7 @@ struct Server {
 fn weir() -> Option<Server> {
     let artifact = artifacts::read("urgent-west", Form::Component)?;
     let weir = Home::new().set("plugins.poll=100ms").set("storage.sync=false").start();
-    let ready = age(weir.pid());
+    let ready = process::age(weir.pid());
     weir.home().drop_file("urgent-west.wasm", &artifact);
     weir.wait_in_force(CLASS, &artifact);
     let (pulsar, admin, pid) = (weir.pulsar, weir.admin, weir.pid());
@@ -61,7 +62,7 @@ fn pulsar() -> Option<Server> {
     let settings =
         ["-XX:TieredStopAtLevel=4", lister, "maxMessageSize=5242880", "allowOverrideEntryFilters=true"];
     let pulsar = Standalone::start(&settings)?;
-    let ready = age(pulsar.pid);
+    let ready = process::age(pulsar.pid);
     http::send(pulsar.admin, "PUT", "/admin/v2/namespaces/public/filtered", &json!({}));
     let filters = json!({ "entryFilterNames": "urgent-west" });
     http::send(pulsar.admin, "POST", "/admin/v2/namespaces/public/filtered/entryFilters", &filters);
@@ -76,30 +77,11 @@ fn pulsar() -> Option<Server> {
 }
 
 impl Server {
-    /// Seconds of processor time that it has taken.
-    fn cpu(&self) -> f64 {
-        // utime and stime, in hundredths of a second.
-        stat(self.pid, 13) + stat(self.pid, 14)
-    }
-
     fn resident(&self) -> f64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a Linux machine");
         line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1024.0
     }
-}
-
-/// Seconds since a process was begun.
-fn age(pid: u32) -> f64 {
-    let uptime = fs::read_to_string("/proc/uptime").expect("a Linux machine");
-    uptime.split(' ').next().and_then(|uptime| uptime.parse::<f64>().ok()).expect("a number") - stat(pid, 21)
-}
-
-fn stat(pid: u32, field: usize) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-    // The second field is a name, which may hold spaces.
-    let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
-    fields.split(' ').nth(field - 2).and_then(|ticks| ticks.parse::<f64>().ok()).expect("a number") / 100.0
 }
 
 /// What is published to a topic, and then consumed.
@@ -179,12 +161,12 @@ impl Load {
         }
         let given = self.entries();
         let entries = Entries { given: &given, messages: self.messages, count: self.count };
-        let before = server.cpu();
+        let before = process::cpu(server.pid);
         let published = load::publish(server.pulsar, &topic, entries);
-        let between = server.cpu();
+        let between = process::cpu(server.pid);
         let delivered = if self.filtered { self.count / 10 } else { self.count };
         let consumed = load::consume(server.pulsar, &topic, "s", delivered, self.messages);
-        let after = server.cpu();
+        let after = process::cpu(server.pid);
         #[expect(clippy::cast_precision_loss, reason = "a bench is short")]
         let messages = (self.count * self.messages) as f64;
         [

@@ -7,7 +7,6 @@
 //!
 //! Run by `make bench-rocketmq`; exits with 1 when a bar is not held, after all has been printed.
 
-use std::fs;
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::ExitCode;
@@ -92,7 +91,7 @@ impl Server {
 
     /// Has it look at all messages, each queue over a connection of its own.
     fn scan(&mut self, counts: bool) {
-        let (begun, cpu) = (Instant::now(), cpu_of(self.process));
+        let (begun, cpu) = (Instant::now(), weir_tests::process::cpu(self.process));
         let (address, by) = (self.address, self.by);
         let passed: usize = thread::scope(|scope| {
             let queues: Vec<_> =
@@ -102,7 +101,7 @@ impl Server {
         assert_eq!(passed, total() / 10, "{}: a tenth passes", self.name);
         if counts {
             self.rates.push(float(total()) / begun.elapsed().as_secs_f64());
-            self.cpu += cpu_of(self.process) - cpu;
+            self.cpu += weir_tests::process::cpu(self.process) - cpu;
         }
     }
 
@@ -241,15 +240,6 @@ fn publish(broker: SocketAddr) {
             assert_eq!(sent.code, 0, "batch {n}: {sent:?}");
         }
     }
-}
-
-/// Seconds of processor time that a process has taken.
-fn cpu_of(process: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
-    // The second field is a name, which may hold spaces; utime and stime are in hundredths of a second.
-    let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
-    let ticks = fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number"));
-    ticks.sum::<f64>() / 100.0
 }
 
 /// The filter servers that the name server knows, once there are two.

@@ -29,6 +29,7 @@ pub mod flights;
 pub mod http;
 pub mod java;
 pub mod load;
+pub mod process;
 pub mod pulsar;
 pub mod python;
 pub mod reference;

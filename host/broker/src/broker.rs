@@ -27,7 +27,7 @@ use crate::error::BrokerError;
 use crate::inspection::Inspections;
 use crate::internal::InternalStats;
 use crate::offload::{self, OffloadOptions, Offloads};
-use crate::opened::OpenBatches;
+use crate::opened::LeftOpen;
 use crate::pace;
 use crate::passing::Room;
 use crate::policies::{PolicyOf, TopicPolicies, TopicRule};
@@ -186,7 +186,7 @@ impl Broker {
             policies,
             schemas,
             budget,
-            open_batches: OpenBatches::default(),
+            left_open: LeftOpen::default(),
             decisions: Decisions::default(),
             inspections: Inspections::default(),
             passing: Room::default(),

@@ -23,6 +23,7 @@ mod set_aside;
 mod several;
 mod shares;
 mod sharing;
+mod siblings;
 mod surface;
 mod swapping;
 mod unloading;

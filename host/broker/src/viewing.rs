@@ -1,5 +1,6 @@
 //! Entries whose messages can be viewed at any time: for candidates that judge beside, and for replays.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -45,8 +46,13 @@ impl Whose {
     ) {
         let first = messages.len();
         opened.view(&self.topic.name, messages);
+        self.offer(first..messages.len(), offered, messages);
+    }
+
+    /// Says of some rows of a view to whom they are offered.
+    pub(crate) fn offer<'a>(&'a self, rows: Range<usize>, offered: &'a Offered, messages: &mut Messages<'a>) {
         messages.fill_offer(
-            first,
+            rows,
             &weir_filter::Offer {
                 subscription: self.subscription.as_deref(),
                 properties: &self.properties,

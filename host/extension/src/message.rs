@@ -108,6 +108,11 @@ impl Field {
         self.is_of_offer() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
     }
 
+    /// Whether it is read from a stored entry: it is the same for whoever is offered that, and differs between entries.
+    fn is_in_entry(&self) -> bool {
+        !self.is_in_offer() && *self != Self::Topic
+    }
+
     /// Whether it is about the consumer that a message is offered to.
     pub fn is_of_consumer(&self) -> bool {
         matches!(self, Self::Consumer | Self::ConsumerProperty(_))
@@ -334,6 +339,7 @@ impl<'a> Messages<'a> {
     /// Offers the properties of all rows from `first` on, a list for each row; what they had of properties is
     /// forgotten.
     #[inline(always)]
+    #[expect(clippy::needless_pass_by_value, reason = "an iterator, as the others that fill take")]
     pub fn fill_properties<P: Properties<'a>>(
         &mut self,
         first: usize,

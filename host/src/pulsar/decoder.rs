@@ -39,9 +39,9 @@ impl EntryDecoder for PulsarEntries {
         Ok(Box::new(Opened(opened)))
     }
 
-    /// A batch may have many more messages than bytes would tell, and what is packed may be anything.
+    /// A batch of several may have many more messages than bytes would tell, and what is packed may be anything.
     fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
-        let entry = Entry::parse(entry).ok().filter(|entry| !entry.is_batch() && !entry.is_packed())?;
+        let entry = Entry::parse(entry).ok().filter(|entry| entry.messages() == 1 && !entry.is_packed())?;
         Some(Box::new(Opened(entry.open(self.limit).ok()?)))
     }
 

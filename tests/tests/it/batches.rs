@@ -138,3 +138,26 @@ fn subscriptions_that_judge_the_same_batches_get_each_their_own() {
         }
     }
 }
+
+/// Subscriptions share what they find in such messages; what each makes of it is its own.
+#[test]
+fn subscriptions_of_one_topic_each_get_their_own_of_messages_that_came_one_by_one() {
+    const TOPIC: &str = "persistent://public/default/siblings";
+    let Some(weir) = start() else { return };
+    let delay = |n: u64| (!n.is_multiple_of(11)).then_some(n * 37 % 101);
+    let consumers = [30, 60, 99].map(|minutes| {
+        let (subscription, late) = (format!("s{minutes}"), (0..3000).filter(|n| delay(*n) > Some(minutes)));
+        let late: Vec<String> = late.map(|n| n.to_string()).collect();
+        weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "withhold");
+        (consume(&weir, TOPIC, &subscription, &["--count", &late.len().to_string()]), late, subscription)
+    });
+    let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "1"]).unwrap();
+    for n in 0..3000 {
+        let properties = delay(n).map_or(json!({}), |delay| json!({ "delay": delay.to_string() }));
+        producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());
+    }
+    assert_eq!(producer.rest().len(), 3000);
+    for (consumer, late, subscription) in consumers {
+        assert_eq!(payloads(&consumer.rest()), late, "{subscription}");
+    }
+}

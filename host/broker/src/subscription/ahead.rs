@@ -1,5 +1,5 @@
 //! The next read, begun while filters judge what the last one took: where they reject nearly all, reading takes about as long
-//! as judging, and consumers wait for both. Entries are opened there, too.
+//! as judging, and consumers wait for both. Entries are opened there, too, or the view is made that subscriptions share of them.
 //!
 //! Growth: what one read may cost, for each subscription that is at it, out of what its consumer's connection may hold; where
 //! there is no room, nothing is read ahead.
@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
+use weir_filter::Field;
 use weir_store::{Position, StoredEntry};
 
 use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
@@ -14,6 +15,7 @@ use super::window::Work;
 use super::{Subscription, next};
 use crate::budget::{Held, Share, cost};
 use crate::decoder::OpenedEntry;
+use crate::opened::are_of_one_run;
 
 /// What was read ahead, and what that costs.
 pub(super) struct Found {
@@ -38,11 +40,12 @@ pub(super) struct Ahead {
 }
 
 impl Ahead {
-    /// Begins to read as many entries as were read just now, up to `last`; `None` if it is not worth it.
+    /// Begins to read as many entries as were read just now, up to `last`, for filters of these `fields`; `None` if it is not worth it.
     pub(super) fn begin(
         subscription: &Arc<Subscription>,
         last: Position,
         max_entries: usize,
+        fields: Arc<[Field]>,
         share: &Share,
     ) -> Option<Self> {
         let is_rejecting = max_entries > MAX_READ_ENTRIES;
@@ -57,7 +60,9 @@ impl Ahead {
             let entries = subscription.read(from, max_entries, MAX_READ_BYTES).unwrap_or_default();
             let decoder = &*subscription.topic.engine.decoder;
             let open = |entry: &StoredEntry| Some((entry.position, decoder.open_ahead(&entry.bytes)?));
-            let opened: Vec<_> = entries.iter().filter_map(open).collect();
+            let is_unshared = |run: &&[StoredEntry]| subscription.topic.run(&run.iter(), &fields).is_none();
+            let unshared = entries.chunk_by(are_of_one_run).filter(is_unshared).flatten();
+            let opened: Vec<_> = unshared.filter_map(open).collect();
             held.fit(cost_of(&entries, &opened));
             Found { held, entries, opened }
         });

@@ -22,7 +22,7 @@ use super::{Rest, Rests, Subscription, SubscriptionType, cursor, holding, judgin
 use crate::budget::{Held, Turns};
 use crate::decoder::{EntryDecoder, Head, OpenedEntry, Piece};
 use crate::error::BrokerError;
-use crate::opened::Sharers;
+use crate::opened::{Opened, Sharers};
 use crate::passing::Inbox;
 use crate::scans::Scan;
 
@@ -376,7 +376,7 @@ async fn round(
         let position = task.entry.position;
         task.rest = rests.remove(&position).unwrap_or_default();
         while opened.next_if(|(other, _)| *other < position).is_some() {}
-        task.opened = opened.next_if(|(other, _)| *other == position).map(|(_, opened)| opened);
+        task.opened = opened.next_if(|(other, _)| *other == position).map(|(_, it)| Opened::Own(it));
     }
     let put_off: Vec<Judged> = tasks
         .extract_if(.., is_early)
@@ -392,8 +392,10 @@ async fn round(
     } else {
         let whom = if tasks.iter().all(|task| task.was_judged) { For::DeliveryAgain } else { For::Delivery };
         let ahead_of = read_to.filter(|_| under_way.scan.has_room(&subscription.topic.engine.scans));
-        under_way.ahead =
-            ahead_of.and_then(|last| Ahead::begin(subscription, last, max_entries, held.share()));
+        let fields = chain.as_ref().map(|chain| Arc::clone(chain.reads()));
+        under_way.ahead = ahead_of
+            .zip(fields)
+            .and_then(|(last, fields)| Ahead::begin(subscription, last, max_entries, fields, held.share()));
         match judge(subscription, whom, epoch, chain, tasks, under_way).await {
             Some(Ok(batch)) => batch,
             None => {

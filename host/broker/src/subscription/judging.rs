@@ -22,8 +22,8 @@ use super::naming;
 use super::window::{Indexes, Judged, Offered, Parcel, Task, Wait, Want};
 use crate::budget::cost;
 use crate::decisions::{OutcomeKind, Page};
-use crate::decoder::{DecodeError, EntryDecoder, OpenedEntry};
-use crate::opened::Opened;
+use crate::decoder::{DecodeError, EntryDecoder};
+use crate::opened::{Opened, are_of_one_run};
 use crate::stats::FilterStats;
 use crate::topic::Core;
 use crate::viewing::{Offer, Seen, Whose};
@@ -95,7 +95,7 @@ pub(crate) fn judge(
     whom: For,
     chain: Option<&Pinned>,
     whose: &Whose,
-    tasks: Vec<Task>,
+    mut tasks: Vec<Task>,
 ) -> Batch {
     let decoder = &*whose.topic.engine.decoder;
     let mut batch = Batch::of(Vec::with_capacity(tasks.len()));
@@ -103,9 +103,13 @@ pub(crate) fn judge(
     // As many as there may be, if each has one message. Without a chain there are none.
     let capacity = chain.map_or(0, |_| tasks.len().min(JUDGE_MESSAGES));
     let mut chunk: Vec<(Task, Part)> = Vec::with_capacity(capacity);
+    if let Some(chain) = chain {
+        find_runs(&whose.topic, chain, &mut tasks, &courtesy);
+    }
     let (mut rows, mut bytes) = (0, 0);
     for mut task in tasks {
         let opened = task.opened.take();
+        let is_within_run = opened.as_ref().is_some_and(Opened::is_viewed_later);
         match (&task.want, chain) {
             (Want::Judge(indexes), Some(chain)) => match Part::open(&whose.topic, &task, opened, indexes) {
                 Ok(part) => {
@@ -123,6 +127,7 @@ pub(crate) fn judge(
             }
         }
         if (rows >= JUDGE_MESSAGES || bytes >= JUDGE_BYTES)
+            && !is_within_run
             && let Some(chain) = chain
         {
             let chunk = std::mem::replace(&mut chunk, Vec::with_capacity(capacity));
@@ -141,6 +146,20 @@ pub(crate) fn judge(
     batch
 }
 
+/// Entries whose view is shared with other subscriptions need not be opened.
+fn find_runs(topic: &Core, chain: &Pinned, tasks: &mut [Task], courtesy: &Courtesy) {
+    let is_as_stored =
+        |task: &Task| matches!((&task.want, &task.rest), (Want::Judge(Indexes::All), Rest::None));
+    let belong_together =
+        |a: &Task, b: &Task| is_as_stored(a) && is_as_stored(b) && are_of_one_run(&a.entry, &b.entry);
+    for tasks in tasks.chunk_by_mut(belong_together) {
+        if let Some(run) = topic.run(&tasks.iter().map(|task| &task.entry), chain.reads()) {
+            tasks.iter_mut().zip(run.entries()).for_each(|(task, opened)| task.opened = Some(opened));
+            courtesy.did(tasks.len() * cost(0));
+        }
+    }
+}
+
 /// See [`Worker::hear_witness`]. An entry that cannot be opened tells nothing.
 pub(crate) fn hear_witness(
     worker: &mut Worker,
@@ -151,7 +170,8 @@ pub(crate) fn hear_witness(
 ) {
     let Ok(opened) = whose.topic.open(entry) else { return };
     let mut messages = chain.view();
-    whose.view(&*opened, offered, &mut messages);
+    opened.view(&whose.topic.name, &mut messages);
+    whose.offer(0..opened.len(), offered, &mut messages);
     worker.hear_witness(chain, &messages);
 }
 
@@ -244,12 +264,12 @@ impl Part {
     fn open(
         topic: &Core,
         task: &Task,
-        opened: Option<Box<dyn OpenedEntry>>,
+        opened: Option<Opened>,
         wanted: &Indexes,
     ) -> Result<Self, DecodeError> {
         let decoder = &*topic.engine.decoder;
         let opened = match (&task.rest, opened) {
-            (Rest::None, Some(opened)) => Opened::Own(opened),
+            (Rest::None, Some(opened)) => opened,
             (Rest::None, None) => topic.open(&task.entry)?,
             (rest, _) => Opened::Own(rest.open(decoder, &task.entry.bytes)?),
         };
@@ -382,9 +402,12 @@ impl Batch {
         let first = said.outcomes.len();
         let judgement = {
             let mut messages = worker.view(chain);
-            for (task, part) in &chunk {
-                whose.view(&*part.opened, &task.offered, &mut messages);
-            }
+            chunk.iter().for_each(|(_, part)| part.opened.view(&whose.topic.name, &mut messages));
+            chunk.iter().fold(0, |first, (task, part)| {
+                let end = first + part.opened.len();
+                whose.offer(first..end, &task.offered, &mut messages);
+                end
+            });
             let judgement = whom.judge(worker, chain, &messages, count(first));
             worker.give_back(messages);
             judgement

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_extension::{ClassName, Field};
+use weir_extension::ClassName;
 use weir_filter::OnFailure;
 use weir_store::Roll;
 
@@ -116,30 +116,6 @@ async fn rejected_messages_hold_back_no_type_of_subscription_and_no_sibling() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_packed_or_a_batch_is_opened_once_for_all_subscriptions_of_its_topic() {
-    let rig = Rig::new().await;
-    for name in ["t", "u"] {
-        let topic = rig.topic(name).await;
-        let of_all = Binding { subscription: None, ..binding(name, "test.Words", OnFailure::Withhold) };
-        rig.broker.put_binding(of_all).await.unwrap();
-        publish(&topic, [single("first")]).await;
-        let mut clients = Vec::new();
-        for subscription in ["a", "b", "c"].map(str::to_owned) {
-            let options = ConsumerOptions { subscription, ..options(SubscriptionType::Exclusive) };
-            let mut client = Client::with(&topic, options, 100).await;
-            assert_eq!(client.read(1).await, ["first"]);
-            clients.push(client);
-        }
-        let before = rig.open.times();
-        publish(&topic, [batch(&["no", name]), batch(&["last", "no"]), packed("alone")]).await;
-        for client in &mut clients {
-            assert_eq!(client.read(3).await, [name, "last", "alone"]);
-        }
-        assert_eq!((rig.open.times() - before, rig.judged.times(name)), (3, 3));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let n_scans = || topic.core().scanned().scans.at_work.get();
@@ -159,21 +135,6 @@ async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
         }
     }
     panic!("it has caught up long ago");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_batch_is_viewed_once_for_all_subscriptions_of_its_topic() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    let (position, core) = (publish(&topic, [batch(&["yes"; 50])]).await[0], topic.core());
-    let entry = core.log.lend(core.id, position, 1, 0).unwrap().remove(0);
-    for _subscription in &[core.sharers.clone(), core.sharers.clone()] {
-        let opened = core.open(&entry).unwrap();
-        let mut view = Messages::new([Field::Property("region".into()), Field::Topic].into());
-        opened.view(&core.name, &mut view);
-        assert_eq!(view.text(49, 1), Some(core.name.as_str()));
-    }
-    assert_eq!(*rig.open.1.lock(), 1);
 }
 
 /// Nothing is accepted, so no acknowledgement has the cursor written.
@@ -640,6 +601,10 @@ async fn a_slow_filter_lets_others_have_their_turn() {
     publish(&quick, [single("a")]).await;
     let mut second = Client::new(&quick, SubscriptionType::Exclusive, 10).await;
     assert_eq!(second.read(1).await, ["a"]);
+    // With as much to do it is a scan, too, and the spare thread is not for it.
+    publish(&quick, (0..3000).map(|n| single(&format!("slower{n}")))).await;
+    second.consumer.flow(10_000);
+    assert_eq!(second.read(50).await[49], "slower49");
     assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others");
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The protocol: a kind (`S` single, `D` delayed, `B` batch, `Z` packed, `P` a piece of a message, `X` sealed), the publish time as eight bytes, or when it is
 //! to be delivered, then each
-//! message as a length (four bytes, big-endian) and its text. An entry of `huge` claims to unpack to 4 MiB.
+//! message as a length (four bytes, big-endian) and its text, which is its payload and its key. An entry of `huge` claims to unpack to 4 MiB.
 //! The filter goes by the text: `no…` is
 //! rejected, `later…` is rescheduled the first time it is judged, `never…` each time and at once, `tomorrow…` for a day,
 //! `bad…` breaks it
@@ -203,6 +203,7 @@ impl OpenedEntry for Opened {
         for payload in &self.payloads {
             let mut row = messages.row();
             row.text(&Field::Topic, topic.as_str());
+            row.text(&Field::Key, std::str::from_utf8(payload).unwrap());
             row.payload(payload);
         }
     }
@@ -254,17 +255,18 @@ impl MessageFilter for Words {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), Broke> {
-        let is_slow =
-            |row: &&u32| matches!(messages.cell(**row, 0), Cell::Bytes(text) if text.starts_with(b"slow"));
-        let slow = rows.iter().filter(is_slow).count();
+        let text = |row: &u32| match messages.cell(*row, 0) {
+            Cell::Bytes(payload) => std::str::from_utf8(payload).unwrap(),
+            Cell::Text(key) => key,
+            other => panic!("{other:?}"),
+        };
+        let slow = rows.iter().map(text).filter(|text| text.starts_with("slow")).count();
         if slow >= TOO_MANY {
             return Err(Broke { kind: BrokeKind::Deadline, reason: "too many at once".to_owned() });
         }
         #[expect(clippy::disallowed_methods, reason = "it is what takes the time")]
         std::thread::sleep(SLOW * u32::try_from(slow).unwrap());
-        for row in rows {
-            let Cell::Bytes(text) = messages.cell(*row, 0) else { panic!("no payload") };
-            let text = std::str::from_utf8(text).unwrap();
+        for text in rows.iter().map(text) {
             self.judged.0.lock().push(text.to_owned());
             let mut seen = self.seen.lock();
             let before = seen.entry(text.to_owned()).or_insert(0);
@@ -358,7 +360,9 @@ impl Rig {
         let objects = folder.path.join(OBJECTS).display().to_string().parse().unwrap();
         store.offload_to(&objects, &[], weir_store::OffloadOptions::default()).unwrap();
         let judged = Arc::new(Judged::default());
-        let extensions = Extensions::with_builtins(vec![words(&judged), super::offering::regions(&judged)]);
+        let keys = words_in(Field::Key, "test.Keys", &judged);
+        let extensions =
+            Extensions::with_builtins(vec![words(&judged), keys, super::offering::regions(&judged)]);
         let bindings = Arc::new(Bindings::new(Arc::clone(&extensions)));
         let index = Arc::new(Index::default());
         let options = BrokerOptions {
@@ -420,8 +424,13 @@ pub(super) fn binding(topic: &str, class: &str, on_failure: OnFailure) -> Bindin
 
 /// The filter of the file's head.
 pub(super) fn words(judged: &Arc<Judged>) -> Builtin {
+    words_in(Field::Payload, "test.Words", judged)
+}
+
+/// The same with another name, of any field that has a message's text.
+fn words_in(field: Field, class: &str, judged: &Arc<Judged>) -> Builtin {
     let (judged, seen) = (Arc::clone(judged), Arc::default());
-    Builtin::filter(ClassName::new("test.Words").unwrap(), vec![Field::Payload], move |_| {
+    Builtin::filter(ClassName::new(class).unwrap(), vec![field], move |_| {
         Ok(Box::new(Words { judged: Arc::clone(&judged), seen: Arc::clone(&seen) }))
     })
 }

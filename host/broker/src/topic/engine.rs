@@ -19,7 +19,7 @@ use crate::decoder::{EntryDecoder, Sequence};
 use crate::error::BrokerError;
 use crate::inspection::Inspections;
 use crate::offload::Offloads;
-use crate::opened::{OpenBatches, Sharers};
+use crate::opened::{LeftOpen, Sharers};
 use crate::pace::Pace;
 use crate::passing::{Passing, Room};
 use crate::policies::TopicPolicies;
@@ -47,7 +47,7 @@ pub(crate) struct Engine {
     pub(crate) schemas: Schemas,
     /// What may be in memory on its way to consumers.
     pub(crate) budget: Arc<Budget>,
-    pub(crate) open_batches: OpenBatches,
+    pub(crate) left_open: LeftOpen,
     /// What filters decided lately.
     pub(crate) decisions: Decisions,
     /// What people have judged, for nobody.

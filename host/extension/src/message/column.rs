@@ -5,7 +5,7 @@
 
 use weir_plugin_api::native::{Slot, Value};
 
-use super::Cell;
+use super::{Cell, CellKind};
 
 /// One field of all messages, in their order. That of a property may end early: what comes after is missing.
 pub(crate) enum Column<'a> {
@@ -35,7 +35,7 @@ pub(crate) struct Numbers {
     absent: Absent,
 }
 
-/// A property of some messages, to which no cell is added any more: other columns take theirs from it.
+/// A field of some messages, to which no cell is added any more: other columns take theirs from it.
 pub(super) enum Finished {
     /// As [`Texts`], without room.
     Texts {
@@ -130,15 +130,29 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Its cells for good; `None` if they are borrowed, or texts of more than so many bytes together.
-    pub(super) fn finished(&self, most_bytes: usize) -> Option<Finished> {
-        match self {
-            Self::Texts(texts) if texts.used <= most_bytes => {
-                let data = std::str::from_utf8(texts.data()).expect("it was copied from texts").into();
-                Some(Finished::Texts { data, ends: texts.ends.clone(), absent: texts.absent.clone() })
+    /// Its cells, which are of this kind, for good; `None` for bytes, and for texts of more than so many bytes together.
+    pub(super) fn finished(&self, kind: CellKind, most_bytes: usize) -> Option<Finished> {
+        let cells = (0..self.len()).map(|row| self.cell(row));
+        match (self, kind) {
+            (Self::Texts(texts), _) => texts.finished(most_bytes),
+            (Self::Numbers(numbers), _) => Some(Finished::Numbers(numbers.clone())),
+            (Self::Slots(_), CellKind::Text) => {
+                let mut texts = Texts::default();
+                for (row, cell) in cells.enumerate() {
+                    match cell {
+                        Cell::Text(text) if texts.used + text.len() > most_bytes => return None,
+                        Cell::Text(text) => texts.push(text),
+                        _ => texts.extend_to(row + 1),
+                    }
+                }
+                texts.finished(most_bytes)
             }
-            Self::Numbers(numbers) => Some(Finished::Numbers(numbers.clone())),
-            Self::Texts(_) | Self::Slots(_) => None,
+            (Self::Slots(_), CellKind::Number) => {
+                let mut numbers = Numbers::default();
+                cells.for_each(|cell| numbers.push(if let Cell::Number(n) = cell { Some(n) } else { None }));
+                Some(Finished::Numbers(numbers))
+            }
+            (Self::Slots(_), CellKind::Bytes) => None,
         }
     }
 
@@ -259,6 +273,13 @@ impl Texts {
         }
         let start = row.checked_sub(1).map_or(0, |before| self.end(before));
         Some(&self.data[start..self.end(row)])
+    }
+
+    fn finished(&self, most_bytes: usize) -> Option<Finished> {
+        (self.used <= most_bytes).then(|| {
+            let data = std::str::from_utf8(self.data()).expect("it was copied from texts").into();
+            Finished::Texts { data, ends: self.ends.clone(), absent: self.absent.clone() }
+        })
     }
 
     #[inline]

@@ -1,7 +1,10 @@
 //! What a filter may know of the way that a message takes: whose it is, who is offered it, and how often that was.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
+
+use weir_plugin_api::native::Slot;
 
 use super::{Field, Messages};
 
@@ -19,28 +22,28 @@ pub struct Offer<'a> {
 }
 
 impl<'a> Messages<'a> {
-    /// Offers what all rows from `first` on, which nobody was offered yet, have in common of this.
-    pub fn fill_offer(&mut self, first: usize, offer: &Offer<'a>) {
+    /// Offers what some rows, which nobody was offered yet, have in common of this.
+    pub fn fill_offer(&mut self, rows: Range<usize>, offer: &Offer<'a>) {
         if !self.wanted.of_offer {
             return;
         }
         for field in Arc::clone(self.fields()).iter() {
-            let text = match field {
-                Field::Subscription => offer.subscription,
-                Field::SubscriptionProperty(name) => offer.properties.get(&**name).map(String::as_str),
-                Field::Consumer => offer.consumer.map(|(consumer, _)| consumer),
+            let cell = match field {
+                Field::Subscription => offer.subscription.map(Slot::text),
+                Field::SubscriptionProperty(name) => {
+                    offer.properties.get(&**name).map(|text| Slot::text(text))
+                }
+                Field::Consumer => offer.consumer.map(|(consumer, _)| Slot::text(consumer)),
                 Field::ConsumerProperty(name) => {
-                    offer.consumer.and_then(|(_, said)| said.get(&**name)).map(String::as_str)
+                    offer.consumer.and_then(|(_, said)| said.get(&**name)).map(|text| Slot::text(text))
                 }
-                Field::RedeliveryCount => {
-                    let count = Some(i64::from(offer.redelivery_count));
-                    self.fill_numbers(field, first, std::iter::repeat(count));
-                    continue;
-                }
-                _ => continue,
+                Field::RedeliveryCount => Some(Slot::number(offer.redelivery_count.into())),
+                _ => None,
             };
-            if let Some(text) = text {
-                self.fill_text(field, first, text);
+            if let Some(cell) = cell
+                && let Some(slots) = self.named(field)
+            {
+                slots[rows.clone()].fill(cell);
             }
         }
     }

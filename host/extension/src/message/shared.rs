@@ -1,23 +1,22 @@
-//! The view of one stored batch, for all subscriptions that judge it.
+//! The view of some stored messages, for all subscriptions that judge them.
 //!
-//! It is shared column by column, so filters need not read the same fields: whoever first wants a property looks for it in the
-//! messages, and the others copy its cells in one go. Other fields lie at hand in an open batch, or differ by subscription.
+//! It is shared column by column, so filters need not read the same fields: whoever first wants one looks for it in the
+//! messages, and the others copy its cells in one go. Payloads and ordering keys are not kept: they stay in their entries.
 //!
-//! Growth: [`SharedView::most_bytes`] a batch, however many subscriptions there are.
+//! Growth: [`SharedView::most_bytes`] each, however many subscriptions there are.
 
 use std::cell::LazyCell;
-use std::mem;
 use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 
 use super::column::Finished;
-use super::{Field, Messages};
+use super::{CellKind, Field, Messages};
 
-/// So many properties of a batch are kept. Who reads another one looks for all of his own …
+/// So many fields are kept. Who reads another one looks for all of his own …
 const COLUMNS: usize = 8;
 /// … as does who reads one whose values are longer than this on average, in bytes.
 const CELL_BYTES: usize = 48;
-/// In fewer messages a property is found sooner than a column is made; the columns of more would take the room of other batches.
+/// In fewer messages a field is found sooner than a column is made; the columns of more would take the room of other views.
 const ROWS: RangeInclusive<usize> = 32..=2048;
 
 /// Messages that can be viewed.
@@ -26,7 +25,7 @@ pub trait Rows {
     fn append_to<'a>(&'a self, messages: &mut Messages<'a>);
 }
 
-/// The properties that were looked for in some messages. Once one is there, it is read without a lock.
+/// The fields that were looked for in some messages. Once one is there, it is read without a lock.
 pub struct SharedView {
     rows: usize,
     /// In the order in which they were first wanted; `None` for one that is too large.
@@ -45,42 +44,49 @@ impl SharedView {
         size_of::<Self>() + cells * size_of::<i64>() + of_messages.min(cells * CELL_BYTES)
     }
 
-    /// Does what [`Rows::append_to`] does. `rows` are the same each time, and as many as this was made for.
-    pub fn append_to<'a>(&'a self, rows: &'a impl Rows, messages: &mut Messages<'a>) {
-        let Some(found) = self.columns_for(messages, rows) else { return rows.append_to(messages) };
-        let first = messages.len();
-        // Meanwhile no property is wanted of them.
-        let properties = mem::take(&mut messages.wanted.properties);
-        if messages.reads_more_than_properties() {
-            rows.append_to(messages);
-        } else {
-            messages.append(self.rows);
-        }
-        for (wanted, cells) in properties.iter().zip(found) {
-            let column = &mut messages.columns[usize::from(wanted.column)];
-            column.extend_to(first);
-            column.extend_from(cells);
-        }
-        messages.wanted.properties = properties;
+    /// Whether these fields of so many messages are of the kind that is shared.
+    pub fn may_hold(rows: usize, fields: &[Field]) -> bool {
+        let kept = || fields.iter().filter(|field| field.is_in_entry());
+        ROWS.contains(&rows)
+            && kept().count() <= COLUMNS
+            && kept().all(|field| field.kind() != CellKind::Bytes)
     }
 
-    /// The cells of each property that a view wants; `None` if some are not kept. What nobody has looked for is found in one pass.
-    fn columns_for(&self, view: &Messages<'_>, rows: &impl Rows) -> Option<Vec<&Finished>> {
-        let fields = view.wanted.properties.iter().map(|wanted| &view.fields[usize::from(wanted.column)]);
-        if !ROWS.contains(&self.rows) || fields.len() > COLUMNS {
-            return None;
-        }
+    /// Whether it holds all that entries have of these fields. What nobody has looked for is found now, in one pass over
+    /// `rows`: the same each time, and as many as this was made for.
+    pub fn look_for<'r, R: Rows + 'r>(&self, fields: &[Field], rows: impl FnOnce() -> &'r R) -> bool {
+        let kept = fields.iter().filter(|field| field.is_in_entry());
         let own = LazyCell::new(|| {
-            let mut own = Messages::for_components(fields.clone().cloned().collect());
-            rows.append_to(&mut own);
+            let mut own = Messages::for_components(kept.clone().cloned().collect());
+            rows().append_to(&mut own);
             own
         });
-        let cells_of = |(nth, field): (usize, &Field)| {
-            let look = || (field.clone(), own.columns[nth].finished(self.rows * CELL_BYTES));
-            let mut kept = self.columns.iter().map(|column| column.get_or_init(look));
-            kept.find(|(of, _)| of == field)?.1.as_ref()
+        let holds = |(nth, field): (usize, &Field)| {
+            let look = || (field.clone(), own.columns[nth].finished(field.kind(), self.rows * CELL_BYTES));
+            let mut columns = self.columns.iter().map(|column| column.get_or_init(look));
+            columns.find(|(of, _)| of == field).is_some_and(|(_, cells)| cells.is_some())
         };
-        fields.clone().enumerate().map(cells_of).collect()
+        Self::may_hold(self.rows, fields) && kept.clone().enumerate().all(holds)
+    }
+
+    /// Does what [`Rows::append_to`] does, for messages of this topic.
+    ///
+    /// # Panics
+    /// Unless [`look_for`](Self::look_for) has said that it holds the fields of the view.
+    pub fn append_to<'a>(&'a self, topic: &'a str, messages: &mut Messages<'a>) {
+        let first = messages.append(self.rows);
+        let Messages { fields, columns, wanted, .. } = messages;
+        let properties = wanted.properties.iter().map(|property| &property.column);
+        for column in properties.chain(&wanted.whole).map(|column| usize::from(*column)) {
+            let (field, column) = (&fields[column], &mut columns[column]);
+            if field.is_in_entry() {
+                let found = self.columns.iter().map_while(OnceLock::get).find(|(of, _)| of == field);
+                column.truncate(first);
+                column.extend_to(first);
+                column.extend_from(found.and_then(|(_, cells)| cells.as_ref()).expect("it was looked for"));
+            }
+        }
+        messages.fill_text(&Field::Topic, first, topic);
     }
 }
 
@@ -92,6 +98,7 @@ mod tests {
 
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
+    use proptest::sample::select;
 
     use super::*;
 
@@ -103,20 +110,34 @@ mod tests {
             self.1.update(|times| times + 1);
             for properties in &self.0 {
                 let mut row = messages.row();
-                row.text(&Field::Key, "key");
+                row.text(&Field::Topic, "t");
+                properties.get("a").inspect(|key| row.text(&Field::Key, key));
+                properties.get("b").inspect(|key| row.bytes(&Field::OrderingKey, key.as_bytes()));
+                properties
+                    .get("c")
+                    .inspect(|text| row.number(&Field::EventTime, text.bytes().map(i64::from).sum()));
                 properties.iter().for_each(|(name, value)| row.property(name, value));
             }
         }
     }
 
+    fn view<'a>(shared: &'a SharedView, stored: &'a Stored, messages: &mut Messages<'a>) {
+        match shared.look_for(messages.fields(), || stored) {
+            true => shared.append_to("t", messages),
+            false => stored.append_to(messages),
+        }
+    }
+
     #[test]
-    fn properties_are_looked_for_once_unless_they_are_large() {
-        for (length, times) in [(CELL_BYTES, 1), (CELL_BYTES + 1, 1 + 3)] {
+    fn fields_are_looked_for_once_unless_they_are_large() {
+        let cases = [Field::Property("a".into()), Field::Key]
+            .map(|field| [(field.clone(), CELL_BYTES, 1), (field, CELL_BYTES + 1, 1 + 3)]);
+        for (field, length, times) in cases.as_flattened().iter().cloned() {
             let stored = Stored(vec![[("a".into(), "x".repeat(length))].into(); 50], Cell::new(0));
             let shared = SharedView::new(50);
             for new in [Messages::new, Messages::for_components, Messages::new] {
-                let mut messages = new(Arc::new([Field::Property("a".into()), Field::Number("b".into())]));
-                shared.append_to(&stored, &mut messages);
+                let mut messages = new(Arc::new([field.clone(), Field::Number("b".into()), Field::Topic]));
+                view(&shared, &stored, &mut messages);
                 assert_eq!(messages.text(7, 0).map(str::len), Some(length));
             }
             assert_eq!(stored.1.get(), times);
@@ -127,7 +148,7 @@ mod tests {
         prop_oneof![
             3 => "[a-f]".prop_map(|name| Field::Property(name.into())),
             3 => "[a-f]".prop_map(|name| Field::Number(name.into())),
-            1 => Just(Field::Key),
+            3 => select(&[Field::Key, Field::EventTime, Field::Topic, Field::Consumer, Field::OrderingKey]),
         ]
     }
 
@@ -146,7 +167,7 @@ mod tests {
                 let (mut own, mut seen) = (new(fields.clone().into()), new(fields.clone().into()));
                 for (shared, stored) in &batches {
                     stored.append_to(&mut own);
-                    shared.append_to(stored, &mut seen);
+                    view(shared, stored, &mut seen);
                 }
                 prop_assert_eq!(seen.len(), own.len());
                 for row in (0..).take(own.len()) {

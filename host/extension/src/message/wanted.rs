@@ -132,7 +132,7 @@ impl WantedProperty {
         }
         match column {
             Column::Slots(slots) if self.as_number => {
-                self.fill_slots::<N, WORDS, P>(slots, n, lists, number_slot)
+                self.fill_slots::<N, WORDS, P>(slots, n, lists, number_slot);
             }
             Column::Slots(slots) => {
                 #[expect(clippy::redundant_closure, reason = "by its name it is called, row by row")]

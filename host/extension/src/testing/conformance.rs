@@ -145,7 +145,7 @@ fn filled<'a>(mut messages: Messages<'a>, samples: &'a [Sample]) -> Messages<'a>
         let [properties, consumer] = &sample.said;
         let (consumer, redelivery_count) = (Some((CONSUMER, consumer)), sample.redelivery_count);
         let offer = Offer { subscription: Some("s"), properties, consumer, redelivery_count };
-        messages.fill_offer(messages.len() - 1, &offer);
+        messages.fill_offer(messages.len() - 1..messages.len(), &offer);
     }
     messages.fill_text(&Field::Topic, 0, TOPIC);
     messages

@@ -15,7 +15,7 @@ use super::super::seat::Who;
 use super::copies::Copies;
 use super::numbering::Numbering;
 use crate::budget::Held;
-use crate::decoder::OpenedEntry;
+use crate::opened::Opened;
 
 /// Which messages of an entry, by their index in what is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,8 +57,8 @@ impl Indexes {
 /// An entry that was read, and what is to be made of it.
 pub(crate) struct Task {
     pub entry: StoredEntry,
-    /// It, if it was opened ahead.
-    pub opened: Option<Box<dyn OpenedEntry>>,
+    /// It, if it was opened ahead, or need not be.
+    pub opened: Option<Opened>,
     /// The entry before it, done or not.
     pub previous: Option<Position>,
     pub want: Want,

@@ -1,0 +1,100 @@
+//! Subscriptions of one topic that judge the same entries share the work of opening and viewing them.
+
+use std::sync::Arc;
+
+use weir_extension::Field;
+use weir_filter::OnFailure;
+
+use super::rig::*;
+use crate::*;
+
+/// Three subscriptions of a new topic, for each of which this filter has judged; they ask for nothing more yet.
+async fn siblings(rig: &Rig, name: &str, class: &str) -> (Arc<Topic>, Vec<Client>) {
+    let topic = rig.topic(name).await;
+    let of_all = Binding { subscription: None, ..binding(name, class, OnFailure::Discard) };
+    rig.broker.put_binding(of_all).await.unwrap();
+    publish(&topic, [single("first")]).await;
+    let mut clients = Vec::new();
+    for subscription in ["a", "b", "c"].map(str::to_owned) {
+        let options = ConsumerOptions { subscription, ..options(SubscriptionType::Exclusive) };
+        let mut client = Client::with(&topic, options, 1).await;
+        assert_eq!(client.read(1).await, ["first"]);
+        clients.push(client);
+    }
+    (topic, clients)
+}
+
+/// Each in turn gets these texts in so many entries.
+async fn each_gets(clients: &mut [Client], entries: usize, texts: &[impl AsRef<str>]) {
+    for client in clients {
+        client.consumer.flow(100_000);
+        assert_eq!(client.read(entries).await, texts.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_packed_or_a_batch_is_opened_once() {
+    let rig = Rig::new().await;
+    for name in ["t", "u"] {
+        let (topic, mut clients) = siblings(&rig, name, "test.Words").await;
+        let before = rig.open.times();
+        publish(&topic, [batch(&["no", name]), batch(&["last", "no"]), packed("alone")]).await;
+        each_gets(&mut clients, 3, &[name, "last", "alone"]).await;
+        assert_eq!((rig.open.times() - before, rig.judged.times(name)), (3, 3));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_viewed_once() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    let (position, core) = (publish(&topic, [batch(&["yes"; 50])]).await[0], topic.core());
+    let entry = core.log.lend(core.id, position, 1, 0).unwrap().remove(0);
+    for _subscription in &[core.sharers.clone(), core.sharers.clone()] {
+        let opened = core.open(&entry).unwrap();
+        let mut view = Messages::new([Field::Property("region".into()), Field::Topic, Field::Key].into());
+        opened.view(&core.name, &mut view);
+        assert_eq!([1, 2].map(|column| view.text(49, column)), [Some(core.name.as_str()), Some("yes")]);
+    }
+    assert_eq!(*rig.open.1.lock(), 1);
+}
+
+/// So many are rejected that entries are read ahead, too. Two topics have the same positions.
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_came_one_by_one_are_viewed_once() {
+    const N: usize = 10_000;
+    let rig = Rig::new().await;
+    for name in ["t", "u"] {
+        let (topic, mut clients) = siblings(&rig, name, "test.Keys").await;
+        let texts = (1..=N).map(|n| if n % 100 == 0 { format!("{name}{n}") } else { format!("no{n}") });
+        let wanted: Vec<String> = texts.clone().filter(|text| text.starts_with(name)).collect();
+        let before = rig.open.times();
+        publish(&topic, texts.map(|text| single(&text))).await;
+        each_gets(&mut clients, wanted.len(), &wanted).await;
+        // Those at the ends of a read, each may open for itself.
+        let opened = rig.open.times() - before;
+        assert!((N..N * 3 / 2).contains(&opened), "{N} entries were opened {opened} times");
+    }
+}
+
+/// What is not shared lies at many places of a run, and moves runs across the ends of calls.
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_give_way_to_entries_of_other_kinds() {
+    let rig = Rig::new().await;
+    let (topic, mut clients) = siblings(&rig, "t", "test.Keys").await;
+    let (mut entries, mut wanted) = (Vec::new(), Vec::new());
+    for n in 1..=9_000 {
+        let text = if n % 30 == 0 { n.to_string() } else { format!("no{n}") };
+        entries.push(match n {
+            _ if n % 151 == 0 => batch(&[&["no"; 40][..], &[&text]].concat()),
+            _ if n % 450 == 0 => packed(&text),
+            _ if n % 701 == 0 => single(&format!("no{}", "long".repeat(1000))),
+            _ if n % 997 == 0 => single("bad"),
+            _ => single(&text),
+        });
+        wanted.extend((n % 30 == 0).then_some(text));
+    }
+    publish(&topic, entries).await;
+    each_gets(&mut clients, wanted.len(), &wanted).await;
+    assert_eq!(rig.judged.times("no8999"), 3);
+}

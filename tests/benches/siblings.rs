@@ -1,0 +1,82 @@
+//! What it saves that the subscriptions of a topic share the view of its messages: eight filtered subscriptions go through
+//! one backlog at once, and through eight backlogs of the same messages. One in a hundred passes.
+//!
+//! Rounds of both follow each other; the ratio is the median of the ratios of neighbouring rounds.
+//!
+//! Run by `make bench`.
+
+use std::thread;
+
+use serde_json::json;
+use weir_tests::artifacts::{self, Form};
+use weir_tests::load::{self, Entries, median};
+use weir_tests::process;
+use weir_tests::pulsar::{Properties, batch_entry, entry};
+use weir_tests::weir::{Home, Weir};
+
+const LATE: &str = "demo.LateFlights";
+
+const SUBSCRIPTIONS: usize = 8;
+const ROUNDS: usize = 7;
+
+/// Of each backlog.
+const MESSAGES: u64 = 400_000;
+
+/// Of each batch, and of the messages of which one passes.
+const HUNDRED: u64 = 100;
+
+/// Seconds of processor time that weir takes for a million judgements, with a new subscription for each of these topics.
+fn round(weir: &Weir, topics: &[&String], name: &str) -> f64 {
+    let before = process::cpu(weir.pid());
+    thread::scope(|scope| {
+        for (nth, topic) in topics.iter().enumerate() {
+            scope.spawn(move || {
+                load::consume(weir.pulsar, topic, &format!("{name}{nth}"), MESSAGES / HUNDRED, 1)
+            });
+        }
+    });
+    (process::cpu(weir.pid()) - before) * 1e6 / (topics.len() as u64 * MESSAGES) as f64
+}
+
+#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+fn main() {
+    // Without guests, this has said so.
+    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let properties = |delay| [("carrier", "UA"), ("origin", "EWR"), ("dest", "IAH"), ("delay", delay)];
+    let lists: Vec<_> = (1..=HUNDRED).map(|n| properties(if n == HUNDRED { "90" } else { "5" })).collect();
+    let messages: Vec<(Properties<'_>, &[u8])> =
+        lists.iter().map(|list| (&list[..], &[b'x'; 100][..])).collect();
+    let single = messages.iter().map(|(properties, payload)| entry("p", 0, properties, payload)).collect();
+
+    println!("CPU seconds a million judgements, {SUBSCRIPTIONS} subscriptions\n");
+    println!("{:<14}{:>14}{:>12}{:>8}", "", "a topic each", "one topic", "ratio");
+    for (sent, given, each) in
+        [("one by one", single, 1), ("in batches", vec![batch_entry("p", 0, &messages)], HUNDRED)]
+    {
+        let weir = Home::new().patient_with(LATE).start();
+        let _ = weir.register(LATE, &late).ok();
+        let topics: Vec<String> =
+            (0..SUBSCRIPTIONS).map(|n| format!("persistent://public/default/t{n}")).collect();
+        for topic in &topics {
+            let binding =
+                json!({ "topic": topic, "filters": [{ "class": LATE, "config": { "minutes": 60 } }] });
+            let _ = weir.put("/weir/v1/bindings", &binding).ok();
+            // Nothing goes that this has not had.
+            let _ = load::open(weir.pulsar, topic).subscribe(topic, "keeps", 1, 2);
+            let _ = load::publish(
+                weir.pulsar,
+                topic,
+                Entries { given: &given, messages: each, count: MESSAGES / each },
+            );
+        }
+        let both = |nth| {
+            let apart = round(&weir, &topics.iter().collect::<Vec<_>>(), &format!("apart{nth}-"));
+            (apart, round(&weir, &[&topics[0]; SUBSCRIPTIONS], &format!("together{nth}-")))
+        };
+        let rounds: Vec<(f64, f64)> = (0..ROUNDS).map(both).collect();
+        let of = |part: fn(&(f64, f64)) -> f64| median(rounds.iter().map(part));
+        let (apart, together, ratio) =
+            (of(|round| round.0), of(|round| round.1), of(|round| round.1 / round.0));
+        println!("{sent:<14}{apart:>14.3}{together:>12.3}{ratio:>7.2}x");
+    }
+}
