@@ -71,7 +71,12 @@ impl Extensions {
             let version = self.reopen(&entry.registration.key, record).map_err(|reason| {
                 RollbackError::Refused { class: class.clone(), version: record.version.clone(), reason }
             })?;
-            let text = format!("rolled back to version {} by hand ({by})", record.version);
+            // Two builds may say the same of themselves.
+            let build = match record.version == entry.registration.in_force.version {
+                true => format!(", sha256 {},", record.checksums.sha256),
+                false => String::new(),
+            };
+            let text = format!("rolled back to version {}{build} by hand ({by})", record.version);
             let reason = if force { Reason::Forced(text) } else { Reason::Asked(text) };
             if let Some(rolled_back) = self.go_back(&entry, record, &version, &reason)? {
                 return Ok(rolled_back);

@@ -69,6 +69,18 @@ fn the_version_before_is_in_force_again_also_after_a_restart() {
 }
 
 #[test]
+fn a_build_is_named_by_its_digest_where_its_version_does_not_tell() {
+    let bench = with(&["1"]);
+    bench.upload("demo.F", &configurable("demo.F", "1")).unwrap();
+    let sha256 = roll_back(&bench).unwrap().sha256;
+    let info = bench.extensions.info(&class("demo.F")).unwrap();
+    assert_eq!(
+        info.taken_back[0].reason,
+        format!("rolled back to version 1, sha256 {sha256}, by hand (a test)")
+    );
+}
+
+#[test]
 fn each_rollback_goes_one_further_until_there_is_none() {
     let bench = with(&["1", "2", "3"]);
     roll_back(&bench).unwrap();
