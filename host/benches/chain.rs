@@ -156,10 +156,7 @@ fn viewing(chain: Arc<Chain>, open: Open<'_>, subscriptions: usize) -> impl FnMu
         let mut view = worker.view(&pinned);
         match subscriptions {
             1 => open.append_to(&mut view),
-            _ => {
-                assert!(shared.look_for(pinned.reads(), || &open), "two properties are shared");
-                shared.append_to(open.1.as_str(), &mut view);
-            }
+            _ => shared.append_to(&open, &mut view),
         }
         worker.give_back(view);
         0

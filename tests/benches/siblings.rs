@@ -1,7 +1,8 @@
 //! What it saves that the subscriptions of a topic share the view of its messages: eight filtered subscriptions go through
-//! one backlog at once, and through eight backlogs of the same messages. One in a hundred passes.
+//! one backlog at once, and through eight backlogs of the same messages. One in a hundred passes. And what it costs where a view is
+//! kept in vain, for a sibling whose consumer takes nothing more.
 //!
-//! Rounds of both follow each other; the ratio is the median of the ratios of neighbouring rounds.
+//! Rounds of all follow each other; ratios are medians of the ratios of neighbouring rounds.
 //!
 //! Run by `make bench`.
 
@@ -11,7 +12,7 @@ use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::load::{self, Entries, median};
 use weir_tests::process;
-use weir_tests::pulsar::{Properties, batch_entry, entry};
+use weir_tests::pulsar::{Connection, Fields, Properties, batch_entry, entry, kind};
 use weir_tests::weir::{Home, Weir};
 
 const LATE: &str = "demo.LateFlights";
@@ -38,6 +39,15 @@ fn round(weir: &Weir, topics: &[&String], name: &str) -> f64 {
     (process::cpu(weir.pid()) - before) * 1e6 / (topics.len() as u64 * MESSAGES) as f64
 }
 
+/// A consumer that has got one message, and asks for no more.
+fn stalled(weir: &Weir, topic: &str, nth: usize) -> Connection {
+    let mut connection = load::open(weir.pulsar, topic);
+    assert_eq!(connection.subscribe(topic, &format!("stalled{nth}"), 1, 2).kind, kind::SUCCESS);
+    connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 1));
+    connection.read_kind(kind::MESSAGE);
+    connection
+}
+
 #[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
 fn main() {
     // Without guests, this has said so.
@@ -49,11 +59,11 @@ fn main() {
     let single = messages.iter().map(|(properties, payload)| entry("p", 0, properties, payload)).collect();
 
     println!("CPU seconds a million judgements, {SUBSCRIPTIONS} subscriptions\n");
-    println!("{:<14}{:>14}{:>12}{:>8}", "", "a topic each", "one topic", "ratio");
+    println!("{:<14}{:>14}{:>12}{:>12}", "", "a topic each", "one topic", "in vain");
     for (sent, given, each) in
         [("one by one", single, 1), ("in batches", vec![batch_entry("p", 0, &messages)], HUNDRED)]
     {
-        let weir = Home::new().patient_with(LATE).start();
+        let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).start();
         let _ = weir.register(LATE, &late).ok();
         let topics: Vec<String> =
             (0..SUBSCRIPTIONS).map(|n| format!("persistent://public/default/t{n}")).collect();
@@ -69,14 +79,16 @@ fn main() {
                 Entries { given: &given, messages: each, count: MESSAGES / each },
             );
         }
-        let both = |nth| {
-            let apart = round(&weir, &topics.iter().collect::<Vec<_>>(), &format!("apart{nth}-"));
-            (apart, round(&weir, &[&topics[0]; SUBSCRIPTIONS], &format!("together{nth}-")))
+        let own: Vec<&String> = topics.iter().collect();
+        let all = |nth| {
+            let apart = round(&weir, &own, &format!("apart{nth}-"));
+            let together = round(&weir, &[&topics[0]; SUBSCRIPTIONS], &format!("together{nth}-"));
+            let _siblings: Vec<_> = topics.iter().map(|topic| stalled(&weir, topic, nth)).collect();
+            [apart, together, round(&weir, &own, &format!("beside{nth}-"))]
         };
-        let rounds: Vec<(f64, f64)> = (0..ROUNDS).map(both).collect();
-        let of = |part: fn(&(f64, f64)) -> f64| median(rounds.iter().map(part));
-        let (apart, together, ratio) =
-            (of(|round| round.0), of(|round| round.1), of(|round| round.1 / round.0));
-        println!("{sent:<14}{apart:>14.3}{together:>12.3}{ratio:>7.2}x");
+        let rounds: Vec<[f64; 3]> = (0..ROUNDS).map(all).collect();
+        let [together, in_vain] = [1, 2].map(|nth| median(rounds.iter().map(|round| round[nth] / round[0])));
+        let apart = median(rounds.iter().map(|round| round[0]));
+        println!("{sent:<14}{apart:>14.3}{together:>11.2}x{in_vain:>11.2}x");
     }
 }

@@ -1,10 +1,11 @@
 //! Entries that are opened once for all subscriptions of their topic.
 //!
 //! To unpack a batch and find its messages takes many times as long as to judge them. Where several subscriptions of a topic
-//! have filters, whoever comes to a batch first leaves it open for the others, with a view of the fields that he has
+//! have filters, whoever comes to a batch first leaves it open for the others, with a view of the properties that he has
 //! read. Messages that came one by one, and not packed, are shared by `runs.rs`.
 //!
-//! Growth: [`KEPT_BYTES`] for all topics together. Subscriptions that are further apart than that open batches for themselves.
+//! Growth: [`KEPT_BYTES`] for the batches of all topics, and as much for their runs. Subscriptions that are further apart than
+//! that open entries for themselves.
 
 mod runs;
 
@@ -23,7 +24,7 @@ use crate::topic::Core;
 use runs::Run;
 pub(crate) use runs::are_of_one_run;
 
-/// What all batches that are left open may take, stored, unpacked and viewed; and all runs.
+/// What all batches that are left open may take, stored, unpacked and viewed. All runs may take as much again.
 const KEPT_BYTES: u64 = 16 << 20;
 
 /// What one takes beside that.
@@ -32,11 +33,11 @@ const OVERHEAD_BYTES: usize = 512;
 /// What is left open.
 pub(crate) struct LeftOpen {
     batches: Cache<(TopicId, Position), Arc<OpenBatch>, Size>,
-    /// By their first entry, and how many they have.
-    runs: Cache<(TopicId, Position, usize), Arc<Run>, Size>,
+    /// By their first entry, and how many they have; `None` if one of those is of another kind.
+    runs: Cache<(TopicId, Position, usize), Option<Arc<Run>>, Size>,
 }
 
-/// Held by a topic, and by each of its subscriptions as long as filters judge for it.
+/// Held by a topic, and by each of its subscriptions as long as it has consumers and filters judge for it.
 #[derive(Clone, Default)]
 pub(crate) struct Sharers(Arc<()>);
 
@@ -59,18 +60,19 @@ pub(crate) struct OpenBatch {
     stored_bytes: usize,
 }
 
-/// What is left open takes memory.
-trait Weighed {
-    /// About the most that it comes to.
-    fn bytes(&self) -> usize;
-}
-
 #[derive(Clone, Copy)]
 struct Size;
 
-impl<K, V: Weighed> Weighter<K, Arc<V>> for Size {
-    fn weight(&self, _: &K, kept: &Arc<V>) -> u64 {
-        kept.bytes() as u64
+impl<K> Weighter<K, Arc<OpenBatch>> for Size {
+    fn weight(&self, _: &K, batch: &Arc<OpenBatch>) -> u64 {
+        let unpacked = batch.opened.unpacked_bytes();
+        (OVERHEAD_BYTES + batch.stored_bytes + unpacked + batch.view.most_bytes(unpacked)) as u64
+    }
+}
+
+impl<K> Weighter<K, Option<Arc<Run>>> for Size {
+    fn weight(&self, _: &K, run: &Option<Arc<Run>>) -> u64 {
+        (OVERHEAD_BYTES + run.as_ref().map_or(0, |run| run.most_bytes())) as u64
     }
 }
 
@@ -81,7 +83,10 @@ impl Default for LeftOpen {
 }
 
 /// Most of it is for what has come last: once all have had something, nobody asks for it again.
-fn cache<K: Eq + Hash, V: Weighed>() -> Cache<K, Arc<V>, Size> {
+fn cache<K: Eq + Hash, V: Clone>() -> Cache<K, V, Size>
+where
+    Size: Weighter<K, V>,
+{
     let mut options = OptionsBuilder::new();
     options.estimated_items_capacity(1024).weight_capacity(KEPT_BYTES).shards(1).hot_allocation(0.25);
     let options = options.build().expect("both capacities are given");
@@ -90,7 +95,7 @@ fn cache<K: Eq + Hash, V: Weighed>() -> Cache<K, Arc<V>, Size> {
 
 impl Core {
     /// Whether what one subscription opens may serve another.
-    fn shares(&self) -> bool {
+    pub(crate) fn shares(&self) -> bool {
         let n_subscriptions = Arc::strong_count(&self.sharers.0) - 1;
         // Only a store never gives a position twice.
         n_subscriptions >= 2 && self.passing.is_none()
@@ -117,13 +122,6 @@ impl Core {
 impl Rows for OpenBatch {
     fn append_to<'a>(&'a self, messages: &mut Messages<'a>) {
         self.opened.view(&self.topic, messages);
-    }
-}
-
-impl Weighed for OpenBatch {
-    fn bytes(&self) -> usize {
-        let unpacked = self.opened.unpacked_bytes();
-        OVERHEAD_BYTES + self.stored_bytes + unpacked + self.view.most_bytes(self.stored_bytes + unpacked)
     }
 }
 
@@ -161,10 +159,7 @@ impl Opened {
     pub(crate) fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
         match self {
             Self::Own(opened) => opened.view(topic, messages),
-            Self::Shared(batch) if batch.view.look_for(messages.fields(), || &**batch) => {
-                batch.view.append_to(topic.as_str(), messages);
-            }
-            Self::Shared(batch) => batch.append_to(messages),
+            Self::Shared(batch) => batch.view.append_to(&**batch, messages),
             Self::InRun { ends, .. } => ends.iter().for_each(|run| run.view(topic, messages)),
         }
     }

@@ -41,7 +41,7 @@ impl EntryDecoder for PulsarEntries {
 
     /// A batch of several may have many more messages than bytes would tell, and what is packed may be anything.
     fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
-        let entry = Entry::parse(entry).ok().filter(|entry| entry.messages() == 1 && !entry.is_packed())?;
+        let entry = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_packed())?;
         Some(Box::new(Opened(entry.open(self.limit).ok()?)))
     }
 
@@ -275,6 +275,23 @@ mod tests {
         let first = [Text("own"), Cell::Bytes(b"\xff"), Number(2000), Number(1001), Text("p"), Number(8)];
         let second = [Missing, Missing, Number(2000), Missing, Text("p"), Number(9)];
         check_metadata(&batch.finish(outer, CompressionType::None).unwrap(), &[first, second]);
+    }
+
+    #[test]
+    fn only_one_message_that_is_not_packed_is_opened_ahead() {
+        let ahead = |entry: &Bytes| PulsarEntries::new(1 << 20).open_ahead(entry).map(|it| it.is_batch());
+        assert_eq!(ahead(&entry::write(&MessageMetadata::default(), b"")), Some(false));
+        assert_eq!(ahead(&batch(&[&[]])), Some(true));
+        let two = batch(&[&[], &[]]);
+        assert_eq!(ahead(&two), None);
+        // It says that it has one, and has as many as are left of it.
+        let (num_messages_in_batch, compacted_batch_indexes) = (Some(1), vec![0, 1]);
+        let lie =
+            MessageMetadata { num_messages_in_batch, compacted_batch_indexes, ..MessageMetadata::default() };
+        assert_eq!(ahead(&entry::write(&lie, &Entry::parse(&two).unwrap().payload())), None);
+        let mut packed = BatchBuilder::new();
+        packed.push(SingleMessageMetadata::default(), b"");
+        assert_eq!(ahead(&packed.finish(MessageMetadata::default(), CompressionType::Lz4).unwrap()), None);
     }
 
     #[test]

@@ -145,11 +145,11 @@ fn subscriptions_of_one_topic_each_get_their_own_of_messages_that_came_one_by_on
     const TOPIC: &str = "persistent://public/default/siblings";
     let Some(weir) = start() else { return };
     let delay = |n: u64| (!n.is_multiple_of(11)).then_some(n * 37 % 101);
-    let consumers = [30, 60, 99].map(|minutes| {
+    let subscriptions = [30, 60, 99].map(|minutes| {
         let (subscription, late) = (format!("s{minutes}"), (0..3000).filter(|n| delay(*n) > Some(minutes)));
-        let late: Vec<String> = late.map(|n| n.to_string()).collect();
         weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "withhold");
-        (consume(&weir, TOPIC, &subscription, &["--count", &late.len().to_string()]), late, subscription)
+        assert_eq!(consume(&weir, TOPIC, &subscription, &["--count", "0"]).rest(), Vec::<Value>::new());
+        (subscription, late.map(|n| n.to_string()).collect::<Vec<_>>())
     });
     let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "1"]).unwrap();
     for n in 0..3000 {
@@ -157,6 +157,8 @@ fn subscriptions_of_one_topic_each_get_their_own_of_messages_that_came_one_by_on
         producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());
     }
     assert_eq!(producer.rest().len(), 3000);
+    // None leaves before the last one has come.
+    let consumers = subscriptions.map(|(name, late)| (consume(&weir, TOPIC, &name, &[]), late, name));
     for (consumer, late, subscription) in consumers {
         assert_eq!(payloads(&consumer.rest()), late, "{subscription}");
     }

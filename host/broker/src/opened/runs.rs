@@ -6,12 +6,13 @@
 //! Growth: as that of batches, in a cache of its own; some 30 KiB a run at most.
 
 use std::cell::LazyCell;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use weir_filter::{Field, Messages, Rows, SharedView, TopicName};
 use weir_store::StoredEntry;
 
-use super::{OVERHEAD_BYTES, Opened, Weighed};
+use super::Opened;
 use crate::decoder::OpenedEntry;
 use crate::topic::Core;
 
@@ -54,12 +55,13 @@ impl Core {
             Some(Open(all.collect::<Option<_>>()?, &self.name))
         });
         let key = (self.id, entries.clone().next()?.position, entries.len());
-        let run = self.engine.left_open.runs.get_or_insert_with(&key, || {
-            let is_batch = open.as_ref().ok_or(())?.0.iter().map(|opened| opened.is_batch()).collect();
+        let new = || {
+            let is_batch = open.as_ref()?.0.iter().map(|opened| opened.is_batch()).collect();
             let stored_bytes = entries.clone().map(|entry| entry.bytes.len()).sum();
-            Ok::<_, ()>(Arc::new(Run { view: SharedView::new(entries.len()), is_batch, stored_bytes }))
-        });
-        run.ok().filter(|run| run.view.look_for(fields, || open.as_ref().expect("they were opened before")))
+            Some(Arc::new(Run { view: SharedView::new(entries.len()), is_batch, stored_bytes }))
+        };
+        let Ok(run) = self.engine.left_open.runs.get_or_insert_with(&key, || Ok::<_, Infallible>(new()));
+        run.filter(|run| run.view.look_for(fields, || open.as_ref().expect("they were opened before")))
     }
 }
 
@@ -74,13 +76,12 @@ impl Run {
 
     /// Appends a row for each, to a view of the fields that it was asked for.
     pub(super) fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
-        self.view.append_to(topic.as_str(), messages);
+        self.view.append_held_to(topic.as_str(), messages);
     }
-}
 
-impl Weighed for Run {
-    fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.view.most_bytes(self.stored_bytes)
+    /// About the most that it comes to take.
+    pub(super) fn most_bytes(&self) -> usize {
+        self.view.most_bytes(self.stored_bytes)
     }
 }
 

@@ -110,6 +110,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             Work::NoTaker => {
                 under_way.rest();
                 turns.leave();
+                under_way.sharers.take_if(|_| subscription.window.lock().seats.is_empty());
                 let rests_at = subscription.window.lock().may_rest().then(|| Instant::now() + REST_AFTER);
                 let comes = match subscription.inbox() {
                     None => None,

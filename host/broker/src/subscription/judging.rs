@@ -152,7 +152,7 @@ fn find_runs(topic: &Core, chain: &Pinned, tasks: &mut [Task], courtesy: &Courte
         |task: &Task| matches!((&task.want, &task.rest), (Want::Judge(Indexes::All), Rest::None));
     let belong_together =
         |a: &Task, b: &Task| is_as_stored(a) && is_as_stored(b) && are_of_one_run(&a.entry, &b.entry);
-    for tasks in tasks.chunk_by_mut(belong_together) {
+    for tasks in tasks.chunk_by_mut(belong_together).filter(|tasks| is_as_stored(&tasks[0])) {
         if let Some(run) = topic.run(&tasks.iter().map(|task| &task.entry), chain.reads()) {
             tasks.iter_mut().zip(run.entries()).for_each(|(task, opened)| task.opened = Some(opened));
             courtesy.did(tasks.len() * cost(0));

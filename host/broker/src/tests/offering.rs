@@ -16,17 +16,18 @@ use crate::budget::Budget;
 use crate::subscription::millis;
 use crate::*;
 
-pub(super) fn regions(judged: &Arc<Judged>) -> Builtin {
+/// Of a field that has a message's text.
+pub(super) fn regions(text: Field, class: &str, judged: &Arc<Judged>) -> Builtin {
     let judged = Arc::clone(judged);
     let reads = vec![
-        Field::Payload,
+        text,
         Field::ConsumerProperty("region".into()),
         Field::RedeliveryCount,
         Field::SubscriptionProperty("known".into()),
         Field::Consumer,
         Field::Subscription,
     ];
-    Builtin::filter(ClassName::new("test.Regions").unwrap(), reads, move |_| {
+    Builtin::filter(ClassName::new(class).unwrap(), reads, move |_| {
         Ok(Box::new(Regions(Arc::clone(&judged))))
     })
 }
@@ -89,10 +90,24 @@ fn done(client: &Client, delivery: &Delivery) {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_consumer_of_a_shared_subscription_gets_what_is_for_it() {
     let (_rig, topic) = asking().await;
+    each_gets_what_is_for_it(&topic, 7).await;
+}
+
+/// The messages of a run are viewed at once, and offered one by one.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_consumer_gets_what_is_for_it_of_a_view_that_is_shared() {
+    let rig = Rig::new().await;
+    rig.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
+    let topic = rig.topic("t").await;
+    let _sibling = topic.core().sharers.clone();
+    each_gets_what_is_for_it(&topic, 1000).await;
+}
+
+async fn each_gets_what_is_for_it(topic: &Arc<Topic>, permits_of_east: u32) {
     let mixed = |i: usize| format!("{} {i}", ["west", "east", "any"][i % 3]);
-    publish(&topic, (0..300).map(|i| single(&mixed(i)))).await;
-    let mut west = Client::with(&topic, of("west", SubscriptionType::Shared), 1000).await;
-    let mut east = Client::with(&topic, of("east", SubscriptionType::Shared), 7).await;
+    publish(topic, (0..300).map(|i| single(&mixed(i)))).await;
+    let mut west = Client::with(topic, of("west", SubscriptionType::Shared), 1000).await;
+    let mut east = Client::with(topic, of("east", SubscriptionType::Shared), permits_of_east).await;
     let (mut seen, mut count) = (Vec::new(), [0; 2]);
     for _ in 0..300 {
         let (nth, delivery) = tokio::select! {
@@ -111,7 +126,7 @@ async fn each_consumer_of_a_shared_subscription_gets_what_is_for_it() {
     seen.sort_unstable();
     assert_eq!(seen, all);
     assert!(count.iter().all(|count| *count >= 100), "{count:?}");
-    until(&topic, |stats| stats.msg_backlog == 0).await;
+    until(topic, |stats| stats.msg_backlog == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

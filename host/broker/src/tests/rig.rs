@@ -23,6 +23,7 @@ use weir_extension::{
 use weir_filter::{FilterRef, OnFailure, Origin};
 use weir_store::Options;
 
+use super::offering::regions;
 use crate::budget::Budget;
 use crate::subscription::Steps;
 use crate::*;
@@ -146,7 +147,7 @@ impl EntryDecoder for Protocol {
     }
 
     fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
-        if matches!(entry[0], b'B' | b'Z') { None } else { self.open(entry).ok() }
+        if entry[0] == b'Z' || texts(entry).len() > 1 { None } else { self.open(entry).ok() }
     }
 
     fn open_whole(&self, first: &Bytes, others: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError> {
@@ -361,8 +362,12 @@ impl Rig {
         store.offload_to(&objects, &[], weir_store::OffloadOptions::default()).unwrap();
         let judged = Arc::new(Judged::default());
         let keys = words_in(Field::Key, "test.Keys", &judged);
-        let extensions =
-            Extensions::with_builtins(vec![words(&judged), keys, super::offering::regions(&judged)]);
+        let extensions = Extensions::with_builtins(vec![
+            words(&judged),
+            keys,
+            regions(Field::Payload, "test.Regions", &judged),
+            regions(Field::Key, "test.KeyRegions", &judged),
+        ]);
         let bindings = Arc::new(Bindings::new(Arc::clone(&extensions)));
         let index = Arc::new(Index::default());
         let options = BrokerOptions {

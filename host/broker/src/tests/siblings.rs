@@ -69,7 +69,9 @@ async fn messages_that_came_one_by_one_are_viewed_once() {
         let texts = (1..=N).map(|n| if n % 100 == 0 { format!("{name}{n}") } else { format!("no{n}") });
         let wanted: Vec<String> = texts.clone().filter(|text| text.starts_with(name)).collect();
         let before = rig.open.times();
-        publish(&topic, texts.map(|text| single(&text))).await;
+        // As a producer sends them that would batch, and has little to send.
+        publish(&topic, texts.map(|text| if text.ends_with("00") { batch(&[&text]) } else { single(&text) }))
+            .await;
         each_gets(&mut clients, wanted.len(), &wanted).await;
         // Those at the ends of a read, each may open for itself.
         let opened = rig.open.times() - before;
@@ -97,4 +99,37 @@ async fn runs_give_way_to_entries_of_other_kinds() {
     publish(&topic, entries).await;
     each_gets(&mut clients, wanted.len(), &wanted).await;
     assert_eq!(rig.judged.times("no8999"), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_knows_its_batches_and_is_tried_once_if_it_is_none() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    let entries = (0..80).map(|n| match n {
+        7 => batch(&["one"]),
+        79 => packed("packed"),
+        _ => single("plain"),
+    });
+    let (first, core) = (publish(&topic, entries).await[0], topic.core());
+    let entries = core.log.lend(core.id, first, 80, usize::MAX).unwrap();
+    let _subscriptions = [core.sharers.clone(), core.sharers.clone()];
+    for _ in 0..2 {
+        let run = core.run(&entries[..40].iter(), &[Field::Key]).unwrap();
+        assert!(run.entries().map(|entry| entry.is_batch()).eq((0..40).map(|n| n == 7)));
+        assert!(core.run(&entries[40..].iter(), &[Field::Key]).is_none());
+        assert_eq!(rig.open.times(), 79);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_kept_for_subscriptions_without_consumers() {
+    let rig = Rig::new().await;
+    let (topic, mut clients) = siblings(&rig, "t", "test.Keys").await;
+    assert!(topic.core().shares());
+    clients.truncate(1);
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    while topic.core().shares() {
+        assert!(tokio::time::Instant::now() < deadline, "those that have gone still count");
+        tokio::task::yield_now().await;
+    }
 }

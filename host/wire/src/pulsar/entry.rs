@@ -246,6 +246,11 @@ impl Entry {
         self.messages_in_batch().and_then(|messages| u32::try_from(messages).ok()).unwrap_or(1).max(1)
     }
 
+    /// Whether opening it finds one message at most.
+    pub fn is_single(&self) -> bool {
+        !self.is_batch() || (self.messages() == 1 && self.outline.compacted <= 1)
+    }
+
     /// Whether it is a batch, be it of one message. A marker or a part of a larger message is none.
     pub fn is_batch(&self) -> bool {
         self.messages_in_batch().is_some() && !self.is_marker() && !self.is_chunk()
