@@ -63,7 +63,13 @@ pub fn bad(class: &str, component: &[u8], library: &[u8]) -> Vec<(&'static str, 
         ("of another contract", described(class, "2.0.0", "(i32.const 0)")),
         ("trapping in describe", described(class, "1.0.0", "unreachable")),
         ("looping in describe", described(class, "1.0.0", "(loop $for_ever (br $for_ever)) unreachable")),
+        ("looping in configure", looping_in_configure(class)),
     ]
+}
+
+fn looping_in_configure(class: &str) -> Vec<u8> {
+    let answer = "(i32.const 8192))\n";
+    component_text(&text_of(class, 0).replace(answer, &format!("(loop $for_ever (br $for_ever)) {answer}")))
 }
 
 /// Bytes that are nothing, the same in every run.
@@ -128,6 +134,16 @@ pub fn looping(class: &str) -> Vec<u8> {
 pub fn growing(class: &str) -> Vec<u8> {
     let grow = "(loop $more (br_if $more (i32.ne (memory.grow (i32.const 16)) (i32.const -1)))) unreachable";
     filter(class, "growing", "[]", grow, "")
+}
+
+/// As [`growing`], of a table.
+///
+/// # Panics
+/// Never: its text is a component.
+#[must_use]
+pub fn growing_a_table(class: &str) -> Vec<u8> {
+    let grow = "(loop $more (br_if $more (i32.ne (table.grow (ref.null func) (i32.const 4096)) (i32.const -1)))) unreachable";
+    filter(class, "growing a table", "[]", grow, "(table 1 funcref)")
 }
 
 /// As [`trapping`], and answers each batch with so many bytes, which it may not have.

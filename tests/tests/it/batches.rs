@@ -157,9 +157,13 @@ fn subscriptions_of_one_topic_each_get_their_own_of_messages_that_came_one_by_on
         producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());
     }
     assert_eq!(producer.rest().len(), 3000);
-    // None leaves before the last one has come.
+    // They stay until all have theirs.
     let consumers = subscriptions.map(|(name, late)| (consume(&weir, TOPIC, &name, &[]), late, name));
-    for (consumer, late, subscription) in consumers {
-        assert_eq!(payloads(&consumer.rest()), late, "{subscription}");
+    for (consumer, late, subscription) in &consumers {
+        let got: Vec<Value> = late.iter().map(|_| consumer.json()).collect();
+        assert_eq!(payloads(&got), *late, "{subscription}");
+    }
+    for (consumer, _, subscription) in consumers {
+        assert_eq!(consumer.rest(), Vec::<Value>::new(), "{subscription}");
     }
 }

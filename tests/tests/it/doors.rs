@@ -10,6 +10,8 @@ use weir_tests::http;
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
+use crate::files::Probe;
+
 const CLASS: &str = "demo.Swap";
 
 /// The good component and the good library.
@@ -57,6 +59,7 @@ fn a_bad_upload_is_refused_with_its_own_sentence() {
     sentences.insert("too large", answer.reason());
     check_sentences(&sentences);
     assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)));
+    assert_eq!(Probe::new(&weir).accepted(), 1, "the good one goes on filtering");
     let kept = std::fs::read_dir(weir.home().data().join("extensions/artifacts")).unwrap();
     assert_eq!(kept.count(), 1, "nothing is left of what was refused");
 }
@@ -149,6 +152,7 @@ fn a_bad_file_is_refused_with_its_own_sentence() {
     });
     check_sentences(&sentences);
     assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)));
+    assert_eq!(Probe::new(&weir).accepted(), 1, "the good one goes on filtering");
 }
 
 fn file_name(fault: &str) -> String {

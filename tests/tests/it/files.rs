@@ -14,13 +14,13 @@ const CLASS: &str = "demo.Swap";
 const TOPIC: &str = "persistent://public/default/files";
 
 /// Publishes 1 and 2 and sees which of them the version in force lets through.
-struct Probe {
+pub(crate) struct Probe {
     connection: Connection,
     sequence: u64,
 }
 
 impl Probe {
-    fn new(weir: &Weir) -> Self {
+    pub(crate) fn new(weir: &Weir) -> Self {
         weir.bind(TOPIC, "probe", CLASS, &serde_json::Value::Null, "withhold");
         let mut connection = Connection::open(weir.pulsar);
         assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -31,7 +31,7 @@ impl Probe {
 
     /// The number that is let through.
     #[track_caller]
-    fn accepted(&mut self) -> u8 {
+    pub(crate) fn accepted(&mut self) -> u8 {
         for n in ["1", "2"] {
             let body = Fields::new().int(1, 1).int(2, self.sequence);
             let sent = entry("probe", self.sequence, &[("n", n)], n.as_bytes());

@@ -1,6 +1,8 @@
 //! What does not come back, over the wire: a native filter, which nothing ends; components and listers, which are cut.
 //! Whoever has nothing to do with them notices nothing.
 
+use std::fs;
+
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, entry, error, kind};
@@ -181,6 +183,39 @@ fn a_library_that_panics_wherever_it_can_harms_nobody() {
     });
 }
 
+#[test]
+fn a_library_whose_initialiser_panics_is_not_registered() {
+    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
+    let config = format!("[extensions.\"{CLASS}\"]\nconfig = {{ new = \"panic\" }}");
+    let weir = Home::new().set("plugins.poll=100ms").config(&config).start();
+    weir.home().drop_file("misbehaving.so", &library);
+    wait::until("it to be refused", || match weir.get("/weir/v1/refused").to_string() {
+        refused if refused.contains("told to panic in new") => Ok(()),
+        other => Err(other),
+    });
+    assert_eq!(weir.in_force(CLASS), None);
+}
+
+/// What the system says of it while it is at work.
+#[test]
+fn a_compiler_has_one_thread_and_limits_on_time_and_memory() {
+    let weir = Home::new().set("plugins.poll=100ms").start();
+    weir.home().drop_file("hard.wasm", &artifacts::hard_to_compile("demo.Hard"));
+    let (limits, status) = wait::until("a child to have compiled for a while", || {
+        let threads = fs::read_dir(format!("/proc/{}/task", weir.pid())).unwrap().flatten();
+        let children = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+        let of_one_at_work = |child: &str| {
+            let said = |file| fs::read_to_string(format!("/proc/{child}/{file}")).ok();
+            let nanoseconds: u64 = said("schedstat")?.split(' ').next()?.parse().ok()?;
+            said("limits").zip(said("status")).filter(|_| nanoseconds > 300_000_000)
+        };
+        children.collect::<String>().split_whitespace().find_map(of_one_at_work).ok_or("none has")
+    });
+    let limit = |name| limits.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
+    assert_eq!([limit("Max cpu time"), limit("Max address space")], [Some("60"), Some("1073741824")]);
+    assert!(status.contains("Threads:\t1\n"), "{status}");
+}
+
 /// Each takes its deadline and is thrown away, again and again; the judging threads are two.
 #[test]
 fn twenty_components_that_loop_hold_up_nobody_for_good() {
@@ -306,6 +341,7 @@ fn components_that_take_too_much_get_no_more_than_their_limit() {
     let before = weir.resident();
     for (greedy, kind) in [
         (artifacts::growing("demo.Greedy"), "memory"),
+        (artifacts::growing_a_table("demo.Greedy"), "memory"),
         (artifacts::answering("demo.Greedy", 1 << 30), "trap"),
         (artifacts::answering("demo.Greedy", 3 << 20), "bad-answer"),
     ] {
@@ -317,8 +353,8 @@ fn components_that_take_too_much_get_no_more_than_their_limit() {
     }
     let _ = weir.register("demo.Greedy", &artifacts::accepting("demo.Greedy")).ok();
     client.publish("accept");
-    assert_eq!(client.receive(), 4);
+    assert_eq!(client.receive(), 5);
     let grown = weir.resident().saturating_sub(before);
-    // One instance a judging thread, and what opening four components leaves.
+    // One instance a judging thread, and what opening five components leaves.
     assert!(grown < 4 * LIMIT, "weir has {} MiB more", grown >> 20);
 }

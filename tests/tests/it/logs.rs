@@ -78,8 +78,12 @@ impl Publisher {
 
     /// Has the filter log `n` lines.
     fn log(&mut self, n: u64, text: &str) {
+        self.tell(n, &[("do", "log"), ("text", text)]);
+    }
+
+    fn tell(&mut self, n: u64, properties: &[(&str, &str)]) {
         for i in self.sent..self.sent + n {
-            let sent = entry("p", i, &[("do", "log"), ("text", text)], b"x");
+            let sent = entry("p", i, properties, b"x");
             self.connection.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, i), &sent));
         }
         self.sent += n;
@@ -187,4 +191,31 @@ fn so_many_may_follow_and_a_stop_waits_for_none() {
         assert_eq!(follower.next().map(|said| said["text"].clone()), Some(json!("farewell")));
         assert_eq!(follower.next(), None, "it ends in order");
     }
+}
+
+#[test]
+fn what_a_component_prints_is_logged_and_not_without_end() {
+    let Some(artifact) = artifacts::read("misbehaving", Form::Component) else { return };
+    let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=500ms")).start();
+    let _ = weir.register(CLASS, &artifact).ok();
+    weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
+    let (mut follower, mut publisher) = (Follower::new(&weir, "follow=true&lines=0"), Publisher::new(&weir));
+    publisher.tell(1, &[("do", "print")]);
+    let said = follower.next().unwrap();
+    assert_eq!(
+        (said["text"].as_str(), said["class"].as_str()),
+        (Some("told to print"), Some(CLASS)),
+        "{said}"
+    );
+    assert_eq!(said["version"], weir.extension(CLASS).unwrap()["version"], "{said}");
+    publisher.tell(1, &[("do", "print-for-ever")]);
+    for _ in 0..2 {
+        let _ = publisher.connection.read_kind(kind::MESSAGE);
+    }
+    wait::until("more lines to be dropped than logged", || {
+        let (logged, dropped) = (lines(&weir, "logged"), lines(&weir, "dropped"));
+        if dropped > logged && logged > 1 { Ok(()) } else { Err(format!("{dropped} and {logged}")) }
+    });
+    let cut = format!("class=\"{CLASS}\",version={},outcome=\"deadline\"", said["version"]);
+    assert!(weir.metric(&format!("weir_extension_calls_total{{{cut}}}")) > 0);
 }

@@ -107,7 +107,7 @@ fn metrics_are_read_by_prometheus_and_are_true() {
     else {
         return;
     };
-    let weir = Home::new().set("plugins.poll=100ms").start();
+    let weir = Home::new().set("plugins.poll=100ms").set("plugins.max-native-libraries=7").start();
     let Some(scraped) = scrape(&weir) else { return };
     check_conventions(&scraped);
     assert_eq!(value(&scraped, "weir_topics", &[]), 0.0);
@@ -160,6 +160,7 @@ fn metrics_are_read_by_prometheus_and_are_true() {
         ("weir_delivered_messages_total", 3.0),
         ("weir_pulsar_connections", 1.0),
         ("weir_extension_native_libraries", 1.0),
+        ("weir_extension_native_libraries_limit", 7.0),
         ("weir_judging_threads_held", 0.0),
         ("weir_store_failing", 0.0),
     ] {
@@ -172,6 +173,9 @@ fn metrics_are_read_by_prometheus_and_are_true() {
         |outcome| value(&scraped, "weir_extension_messages_total", &[("class", CLASS), ("outcome", outcome)]);
     assert_eq!((of("accepted"), of("rejected"), of("rescheduled")), (3.0, 2.0, 0.0));
     assert!(of("broke") >= 1.0, "said no and broke are told apart");
+    assert!(
+        value(&scraped, "weir_extension_calls_total", &[("class", CLASS), ("outcome", "answered")]) >= 2.0
+    );
     assert!(value(&scraped, "weir_extension_call_seconds_sum", &[("class", CLASS)]) > 0.0);
     let timed = value(&scraped, "weir_extension_call_seconds_count", &[("class", CLASS)]);
     assert!((1.0..=7.0).contains(&timed), "a batch each at most, and the one that is judged again: {timed}");

@@ -90,24 +90,10 @@ fn done(client: &Client, delivery: &Delivery) {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_consumer_of_a_shared_subscription_gets_what_is_for_it() {
     let (_rig, topic) = asking().await;
-    each_gets_what_is_for_it(&topic, 7).await;
-}
-
-/// The messages of a run are viewed at once, and offered one by one.
-#[tokio::test(flavor = "multi_thread")]
-async fn each_consumer_gets_what_is_for_it_of_a_view_that_is_shared() {
-    let rig = Rig::new().await;
-    rig.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
-    let topic = rig.topic("t").await;
-    let _sibling = topic.core().sharers.clone();
-    each_gets_what_is_for_it(&topic, 1000).await;
-}
-
-async fn each_gets_what_is_for_it(topic: &Arc<Topic>, permits_of_east: u32) {
     let mixed = |i: usize| format!("{} {i}", ["west", "east", "any"][i % 3]);
-    publish(topic, (0..300).map(|i| single(&mixed(i)))).await;
-    let mut west = Client::with(topic, of("west", SubscriptionType::Shared), 1000).await;
-    let mut east = Client::with(topic, of("east", SubscriptionType::Shared), permits_of_east).await;
+    publish(&topic, (0..300).map(|i| single(&mixed(i)))).await;
+    let mut west = Client::with(&topic, of("west", SubscriptionType::Shared), 1000).await;
+    let mut east = Client::with(&topic, of("east", SubscriptionType::Shared), 7).await;
     let (mut seen, mut count) = (Vec::new(), [0; 2]);
     for _ in 0..300 {
         let (nth, delivery) = tokio::select! {
@@ -126,7 +112,7 @@ async fn each_gets_what_is_for_it(topic: &Arc<Topic>, permits_of_east: u32) {
     seen.sort_unstable();
     assert_eq!(seen, all);
     assert!(count.iter().all(|count| *count >= 100), "{count:?}");
-    until(topic, |stats| stats.msg_backlog == 0).await;
+    until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -372,4 +358,31 @@ async fn where_nobody_else_could_have_it_tries_count_but_not_those_for_newcomers
         stats = until(&topic, |stats| stats.filter.rescheduled > before).await;
         assert_eq!(stats.filter.quarantined_now, 1);
     }
+}
+
+/// The messages of a run are viewed at once, and offered one by one: each is judged for the consumer that then gets it.
+#[tokio::test]
+async fn each_message_of_a_view_that_is_shared_has_its_own_offer() {
+    let rig = Rig::new().await;
+    rig.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
+    let topic = rig.topic("t").await;
+    let _siblings = [topic.core().sharers.clone(), topic.core().sharers.clone()];
+    let positions = publish(&topic, (0..60).map(|n| single(&format!("any {n}")))).await;
+    let mut clients = Vec::new();
+    for region in ["west", "east"] {
+        clients.push((region, Client::with(&topic, of(region, SubscriptionType::Shared), 0).await));
+    }
+    // On one thread, both have asked before anything is read.
+    clients.iter().for_each(|(_, client)| client.consumer.flow(30));
+    for (region, client) in &mut clients {
+        for text in client.read(30).await {
+            assert_eq!(rig.judged.times(&format!("{text}>in {region}")), 1, "{text}");
+        }
+    }
+    let (core, opened) = (topic.core(), rig.open.times());
+    let entries = core.log.lend(core.id, positions[0], 60, usize::MAX).unwrap();
+    assert!(
+        core.run(&entries.iter(), &[Field::Key]).is_some() && rig.open.times() == opened,
+        "they were a run"
+    );
 }

@@ -122,7 +122,7 @@ async fn a_run_knows_its_batches_and_is_tried_once_if_it_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_kept_for_subscriptions_without_consumers() {
+async fn subscriptions_without_consumers_are_nobody_to_share_with() {
     let rig = Rig::new().await;
     let (topic, mut clients) = siblings(&rig, "t", "test.Keys").await;
     assert!(topic.core().shares());

@@ -21,13 +21,12 @@ fn fails(script: &str, timeout: Duration, because: &str) {
 #[test]
 fn each_end_of_a_child_has_its_sentence() {
     fails("echo 'bad magic' >&2; exit 3", CHILD_TIMEOUT, "not a valid component: bad magic");
-    fails("kill -ABRT $$", CHILD_TIMEOUT, "more than 1024 MiB of memory");
     fails("kill -KILL $$", CHILD_TIMEOUT, "the compiler was killed");
     fails("exit 7", CHILD_TIMEOUT, "ended with exit status: 7");
     fails("exec cat < /dev/zero", Duration::from_millis(200), "longer than 0 s");
 }
 
-/// Tests nothing: it is the child of the next test.
+/// Tests nothing: it is a child of the test after the next.
 #[test]
 fn works_for_ever() {
     if std::env::var_os(child::CHILD).is_some() {
@@ -38,14 +37,26 @@ fn works_for_ever() {
     }
 }
 
+/// As is this.
 #[test]
-fn too_much_processor_time_is_told_as_that() {
-    let command = this_program_with("compiled::tests::works_for_ever");
-    let error = run(&command, Task::Winch, (b"", "nowhere".as_ref()), CHILD_TIMEOUT, &Ender::default())
-        .err()
-        .unwrap();
-    let because = "too large: compiling it took more than 60 s of processor time";
-    assert!(error.to_string().contains(because), "{error}");
+fn takes_too_much_memory() {
+    if std::env::var_os(child::CHILD).is_some() {
+        child::limit_self(&limits(CHILD_CPU_SECONDS)).unwrap();
+        std::hint::black_box(Vec::<u8>::with_capacity(CHILD_MEMORY as usize));
+    }
+}
+
+#[test]
+fn too_much_processor_time_or_memory_is_told_as_that() {
+    for (child, because) in [
+        ("compiled::tests::works_for_ever", "too large: compiling it took more than 60 s of processor time"),
+        ("compiled::tests::takes_too_much_memory", "more than 1024 MiB of memory"),
+    ] {
+        let input = (&b""[..], "nowhere".as_ref());
+        let ended = run(&this_program_with(child), Task::Winch, input, CHILD_TIMEOUT, &Ender::default());
+        let error = ended.err().unwrap().to_string();
+        assert!(error.contains(because), "{error}");
+    }
 }
 
 #[test]

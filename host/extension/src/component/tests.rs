@@ -86,6 +86,18 @@ fn a_break_is_told_by_its_own_call_alone() {
 }
 
 #[test]
+fn it_gets_at_no_file_no_network_and_no_environment() {
+    let bench = Bench::new();
+    let (component, library) =
+        (misbehaving(&bench, PATIENT), bench.native(&guest("misbehaving.so")).unwrap());
+    let all = ["read-a-file", "listen", "read-the-environment"];
+    assert_eq!(told(&*library, &all).unwrap(), [Verdict::Accept; 3], "they are there for who may");
+    breaks(&*component, "read-a-file", BrokeKind::Trap, "wasi:filesystem");
+    breaks(&*component, "listen", BrokeKind::Trap, "wasi:sockets");
+    assert_eq!(told(&*component, &["read-the-environment"]).unwrap(), [Verdict::Reject]);
+}
+
+#[test]
 fn an_error_breaks_its_message_only() {
     let bench = Bench::new();
     let verdicts =

@@ -174,6 +174,28 @@ fn a_library_of_others_is_refused_with_a_sentence() {
     assert_eq!(bench.loader.figures().libraries, 0);
 }
 
+/// A guest in which some bytes are others, wherever they stand.
+fn patched(file: &str, from: &[u8], to: &[u8]) -> Vec<u8> {
+    let mut library = guest(file);
+    let places: Vec<usize> = (0..library.len()).filter(|at| library[*at..].starts_with(from)).collect();
+    assert!(!places.is_empty(), "{file} has no {from:?}");
+    places.into_iter().for_each(|at| library[at..][..to.len()].copy_from_slice(to));
+    library
+}
+
+#[test]
+fn a_library_of_another_contract_or_another_abi_stable_is_refused_with_a_sentence() {
+    let bench = Bench::new();
+    for (library, because) in [
+        (patched("next-minor.so", b"1.1.0", b"2.1.0"), "built for contract 2.1.0, this host speaks 1.x"),
+        (patched("even.so", b"abi stable library for Rust", b"ABI"), "another version of abi_stable"),
+    ] {
+        let error = bench.native(&library).err().expect(because).to_string();
+        assert!(error.contains(because), "{error}");
+    }
+    assert_eq!(bench.loader.figures().libraries, 0, "only a child has opened them");
+}
+
 /// A contract that has the name and version of ours, and other types.
 mod impostor {
     #![expect(dead_code, reason = "it is never opened, so nobody calls what it would have")]

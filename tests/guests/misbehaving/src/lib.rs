@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::hint::black_box;
+use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export, log};
@@ -91,6 +92,12 @@ impl MessageFilter for Misbehaving {
             "tell-time" => {
                 Ok(Verdict::accept_if(SystemTime::now() > UNIX_EPOCH && Instant::now() <= Instant::now()))
             }
+            // Each accepts if it gets at what lies outside.
+            "read-a-file" => Ok(Verdict::accept_if(std::fs::read_dir("/").is_ok())),
+            "listen" => {
+                Ok(Verdict::accept_if(TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).is_ok()))
+            }
+            "read-the-environment" => Ok(Verdict::accept_if(std::env::vars_os().next().is_some())),
             "recurse" => Ok(Verdict::accept_if(recurse(0) == 0)),
             "print" => {
                 #[expect(clippy::print_stdout, reason = "the host is to turn it into a log line")]
