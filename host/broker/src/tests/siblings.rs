@@ -88,7 +88,7 @@ async fn runs_give_way_to_entries_of_other_kinds() {
     for n in 1..=9_000 {
         let text = if n % 30 == 0 { n.to_string() } else { format!("no{n}") };
         entries.push(match n {
-            _ if n % 151 == 0 => batch(&[&["no"; 40][..], &[&text]].concat()),
+            _ if n % 151 == 0 => batch(&[&["no"; 900][..], &[&text]].concat()),
             _ if n % 450 == 0 => packed(&text),
             _ if n % 701 == 0 => single(&format!("no{}", "long".repeat(1000))),
             _ if n % 997 == 0 => single("bad"),
