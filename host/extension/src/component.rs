@@ -287,6 +287,11 @@ fn explain(error: &wasmtime::Error, state: &mut State) -> Broke {
         Some(Trap::UnreachableCodeReached) => {
             Broke { kind: BrokeKind::Trap, reason: with("it panicked or gave up".into()) }
         }
+        // The stack of Rust and C lies in the memory, and runs out of it at its lower end.
+        Some(trap @ Trap::MemoryOutOfBounds) => Broke {
+            kind: BrokeKind::Trap,
+            reason: with(format!("{trap}, perhaps by a recursion that is too deep")),
+        },
         Some(trap) => Broke { kind: BrokeKind::Trap, reason: with(trap.to_string()) },
         None => {
             let reason = cut(&format!("{error:#}"));

@@ -73,7 +73,7 @@ pub use totals::VersionTotals;
 pub use trial::{Trial, TrialRule};
 pub use version::{Configured, Counts, Identity, Tally};
 
-use crate::artifact::{Loader, LoaderFigures};
+use crate::artifact::{Limits, Loader, LoaderFigures};
 use crate::builtin::Builtin;
 use durable::{Files, Found, Store};
 use key::Checksums;
@@ -397,8 +397,12 @@ impl Extensions {
         let mut info = entry.info(counts);
         let by = if self.set_by_file(&key.class) { "file" } else { "rest" };
         info.config_set_by = info.config.is_some().then(|| by.to_owned());
-        if let (Form::Component, Some(door)) = (info.form, &self.door) {
-            info.grants = door.options.limits_of(Some(&key.class)).grants.list();
+        if let Some(door) = self.door.as_ref().filter(|_| !entry.is_built_in()) {
+            let Limits { deadline, memory, grants } = door.options.limits_of(Some(&key.class));
+            info.deadline_micros = u64::try_from(deadline.as_micros()).ok();
+            if info.form == Form::Component {
+                (info.memory_limit, info.grants) = (Some(memory), grants.list());
+            }
         }
         if let Some(reference) = entry.refers_to() {
             info.config.clone_from(&reference.config);

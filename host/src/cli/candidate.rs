@@ -148,7 +148,7 @@ impl Replay {
                     print(&diff);
                     let unreadable = line.unreadable.unwrap_or(0);
                     let ended = line.ended.unwrap_or_default();
-                    output::line(&format!("\nended {ended}; {unreadable} messages could not be opened"));
+                    output::line(&format!("\nended: {ended}; {unreadable} messages could not be opened"));
                 }
                 return Ok(());
             }

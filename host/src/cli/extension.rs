@@ -57,7 +57,7 @@ pub(super) enum Extension {
         /// Its configuration: JSON, or a file that holds it. Both come into force, or neither does.
         #[arg(long, value_name = "FILE|JSON")]
         config: Option<String>,
-        /// Even if these very bytes were in force and were taken back.
+        /// Without a trial, and even if these very bytes were taken back, or refuse the configuration of a binding: its messages wait then.
         #[arg(long)]
         force: bool,
         /// As a candidate: it judges beside the version in force, and changes nothing.
@@ -77,7 +77,7 @@ pub(super) enum Extension {
         /// The class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// Even if these very bytes were in force and were taken back; and without a trial.
+        /// Even if these very bytes were taken back, or refuse the configuration of a binding; and without a trial.
         #[arg(long)]
         force: bool,
     },
@@ -363,6 +363,8 @@ fn explanation(name: &str) -> Option<&'static str> {
         "code" => "what runs of it",
         "contract" => "what it was built against",
         "size" => "bytes",
+        "deadline micros" => "for one message",
+        "memory limit" => "bytes of one instance, if it is a component",
         "versions kept" => "to go back to",
         "counts calls" => "since weir started, as all that is counted",
         "counts messages" => "judged",

@@ -202,3 +202,31 @@ fn a_variable_that_is_almost_one_of_weirs_is_refused_with_the_one_that_was_meant
     let fine = weir.command_in(&[("WEIR_SERVICE_PORT", "6650")], &["topic", "list", "public/default"]);
     assert_eq!(fine.status.code(), Some(0), "{fine:?}");
 }
+
+#[test]
+fn the_limits_in_force_are_shown_with_the_extension() {
+    const CLASS: &str = "demo.Limited";
+    let weir = Home::new()
+        .config(&format!("[extensions.\"{CLASS}\"]\ndeadline = \"200ms\"\nmemory = \"8MiB\"\n"))
+        .start();
+    let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
+    let shown = weir.extension(CLASS).unwrap();
+    assert_eq!((&shown["deadline-micros"], &shown["memory-limit"]), (&json!(200_000), &json!(8 << 20)));
+}
+
+#[test]
+fn a_version_that_refuses_the_configuration_of_a_binding_is_forced_with_a_warning() {
+    const CLASS: &str = "demo.Choosy";
+    let weir = Home::new().start();
+    let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
+    weir.bind("persistent://public/default/t", "s", CLASS, &json!({ "hours": 1 }), "withhold");
+    let choosy = artifacts::in_need_of_minutes(CLASS);
+    assert_eq!(weir.register(CLASS, &choosy).status, 422);
+    let _ = weir.call("PUT", &format!("/weir/v1/extensions/{CLASS}?force=true"), &choosy).ok();
+    weir_tests::wait::until("the warning", || {
+        let is_it = |line: &String| {
+            ["WARN", "configuration of a binding", "minutes"].iter().all(|it| line.contains(it))
+        };
+        weir.log().into_iter().find(is_it).ok_or("there is none")
+    });
+}

@@ -134,7 +134,7 @@ fn a_replay_is_a_plain_computation_and_leaves_no_trace() {
     let table = command(&weir, &arguments, 0);
     let first = format!("{TOPIC} {} accept -> reject", ids[2]);
     assert!(table.lines().next() == Some(&first), "{table}");
-    for expected in ["judged by both", "accept -> reschedule", "ended as many messages as were asked for"] {
+    for expected in ["judged by both", "accept -> reschedule", "ended: as many messages as were asked for"] {
         assert!(table.contains(expected), "{table}");
     }
 }

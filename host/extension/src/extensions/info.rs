@@ -78,6 +78,10 @@ pub struct ExtensionInfo {
     /// What it is granted beside what each component has, by its section of the configuration file.
     #[serde(default)]
     pub grants: Vec<Grant>,
+    /// How long it may take for one message, in microseconds; `None` for what is built in.
+    pub deadline_micros: Option<u64>,
+    /// The bytes of memory that one instance may have; `None` unless it is a component.
+    pub memory_limit: Option<usize>,
     /// When it came into force, in milliseconds since 1970.
     #[serde(with = "millis")]
     pub since: SystemTime,

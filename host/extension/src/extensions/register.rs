@@ -38,7 +38,7 @@ pub(super) struct Arrival {
     pub declared: Option<ClassName>,
     /// The configuration that came along.
     pub config: Option<Arc<Value>>,
-    /// It is taken although it was taken back before.
+    /// It is taken without a trial, although it was taken back before, or refuses the configuration of a binding.
     pub force: bool,
 }
 

@@ -390,6 +390,8 @@ impl Entry {
             config: self.config.as_deref().cloned(),
             config_set_by: None,
             grants: Vec::new(),
+            deadline_micros: None,
+            memory_limit: None,
             reads: self.default.as_ref().map_or_else(|_refusal| Vec::new(), |of| Field::names(of.reads())),
             since: in_force.since,
             last_error: self.last_error.as_ref().map(|last| last.reason.clone()),

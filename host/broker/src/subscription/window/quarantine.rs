@@ -128,7 +128,7 @@ impl Window {
         let (withheld, quarantined) = (self.limits.max_withheld, self.limits.max_quarantined);
         if self.withheld >= withheld {
             return Some(format!(
-                "{withheld} messages are withheld, as many as may be (broker.max-withheld): filters break on them"
+                "at least {withheld} messages are withheld, as many as may be (broker.max-withheld): filters break on them"
             ));
         }
         if self.rescheduled >= MAX_RESCHEDULED {

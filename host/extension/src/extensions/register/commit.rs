@@ -47,9 +47,11 @@ impl Extensions {
         for _ in 0..MAX_ATTEMPTS {
             let set = self.config_set(&self.books.lock(), &key);
             let config = arrival.config.clone().or_else(|| set.clone());
-            let default = match arrival.force {
-                true => self.check_configuration(class, version, config.as_deref())?,
-                false => self.check_configurations(&key, version, config.as_deref())?,
+            let (default, overruled) = match self.check_configurations(&key, version, config.as_deref()) {
+                Err(RegisterError::BoundConfigRefused { reason, .. }) if arrival.force => {
+                    (self.check_configuration(class, version, config.as_deref())?, Some(reason))
+                }
+                checked => (checked?, None),
             };
             if let (Err(refusal), false) = (&default, key.is_installed()) {
                 // Nobody will give it one later.
@@ -158,6 +160,9 @@ impl Extensions {
                 table.put(entry);
             });
             info!(class = %key, version = description.version, sha256 = checksums.sha256, %origin, "extension in force");
+            if let Some(reason) = overruled {
+                warn!(class = %key, reason, "it was forced, and cannot be called with the configuration of a binding");
+            }
             return Ok(registered);
         }
         Err(RegisterError::Refused(format!("the configuration of {class} changes faster than it is checked")))
