@@ -403,11 +403,11 @@ impl Batch {
         let judgement = {
             let mut messages = worker.view(chain);
             chunk.iter().for_each(|(_, part)| part.opened.view(&whose.topic.name, &mut messages));
-            chunk.iter().fold(0, |first, (task, part)| {
-                let end = first + part.opened.len();
-                whose.offer(first..end, &task.offered, &mut messages);
-                end
-            });
+            let mut rows = 0..0;
+            for (task, part) in &chunk {
+                rows = rows.end..rows.end + part.opened.len();
+                whose.offer(rows.clone(), &task.offered, &mut messages);
+            }
             let judgement = whom.judge(worker, chain, &messages, count(first));
             worker.give_back(messages);
             judgement

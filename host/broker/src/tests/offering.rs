@@ -386,3 +386,17 @@ async fn each_message_of_a_view_that_is_shared_has_its_own_offer() {
         "they were a run"
     );
 }
+
+/// The batch nearly fills a call, which must not end before the run behind it does.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_is_offered_whole_where_a_call_is_full_within_it() {
+    let rig = Rig::new().await;
+    rig.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
+    let topic = rig.topic("t").await;
+    let _siblings = [topic.core().sharers.clone(), topic.core().sharers.clone()];
+    let texts: Vec<String> = (0..1060).map(|n| format!("any {n}")).collect();
+    let singles = texts[1000..].iter().map(|text| single(text));
+    publish(&topic, std::iter::once(encode(b'B', 0, &texts[..1000])).chain(singles)).await;
+    let mut client = Client::with(&topic, of("west", SubscriptionType::Exclusive), 100_000).await;
+    assert_eq!(client.read(61).await, texts);
+}
