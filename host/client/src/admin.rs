@@ -188,7 +188,7 @@ impl Admin {
         let body = self.send(call).await?.1;
         // No body at all stands for nothing.
         let json = if body.is_empty() { &b"null"[..] } else { &body };
-        serde_json::from_slice(json).map_err(|error| AdminError::Answer {
+        weir_json::from_slice(json).map_err(|error| AdminError::Answer {
             method,
             path,
             reason: error.to_string(),

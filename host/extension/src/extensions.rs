@@ -66,7 +66,7 @@ pub use info::{
 pub use key::{ClassName, Form, Key, Kind, Scope};
 pub use options::{ClassOptions, Options};
 pub use reference::Reference;
-pub use schema::{MAX_CONFIG_BYTES, MAX_SCHEMA_BYTES};
+pub use schema::{MAX_CONFIG_BYTES, MAX_CONFIG_DEPTH, MAX_SCHEMA_BYTES, check_config_limits};
 pub(crate) use table::millis;
 pub use times::Times;
 pub use totals::VersionTotals;

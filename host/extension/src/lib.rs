@@ -38,7 +38,7 @@ pub use extensions::{
     ExtensionInfo, Extensions, Fit, Form, Identity, Inspection, KeptVersion, Key, Kind, MAX_CANDIDATES,
     MAX_CONFIG_BYTES, MAX_GROUP_BYTES, MAX_GROUPS, OfGroup, Options, Reference, RefusedFile, RegisterError,
     Registered, RemoveError, RollbackError, RolledBack, Scope, Source, TakenBackVersion, Tally, Times, Trial,
-    TrialInfo, TrialRule, Unavailable, Usage, VersionTotals, digest_of,
+    TrialInfo, TrialRule, Unavailable, Usage, VersionTotals, check_config_limits, digest_of,
 };
 pub use filter::{Broke, BrokeKind, Delay, MessageFilter, Verdict};
 pub use lister::{ListRequest, Mode, TopicLister, TopicSet, Topics};

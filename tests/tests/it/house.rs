@@ -10,7 +10,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("weir-wire", &[]),
     ("weir-plugin-derive", &[]),
     ("weir-plugin-api", &["weir-plugin-derive"]),
-    ("weir-extension", &["weir-plugin-api"]),
+    ("weir-json", &[]),
+    ("weir-extension", &["weir-plugin-api", "weir-json"]),
     ("weir-units", &[]),
     ("weir-listing", &["weir-extension", "weir-units"]),
     ("weir-filter", &["weir-extension"]),
@@ -19,7 +20,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("weir-schema", &[]),
     ("weir-broker", &["weir-store", "weir-threshold", "weir-schema", "weir-listing", "weir-filter"]),
     ("weir-gateway", &["weir-wire", "weir-extension", "weir-filter"]),
-    ("weir-client", &["weir-wire", "weir-threshold"]),
+    ("weir-client", &["weir-wire", "weir-threshold", "weir-json"]),
     (
         "weir",
         &[

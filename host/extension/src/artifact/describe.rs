@@ -73,7 +73,7 @@ impl Description {
             class,
             kinds,
             version: cut(&answer.version),
-            contract: answer.contract,
+            contract: cut(&answer.contract),
             schema: answer.schema,
         })
     }

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::errors::ConfigError;
 use super::key::{ClassName, Key};
-use super::schema::Refusal;
+use super::schema::{Refusal, check_config_limits};
 use super::table::{Entry, LastError, Registration};
 use super::trial::OnTrial;
 use super::{Extensions, no_config};
@@ -39,6 +39,7 @@ impl Extensions {
     /// # Errors
     /// Each leaves the old configuration in force.
     pub fn set_config(&self, class: &ClassName, config: Value) -> Result<(), ConfigError> {
+        check_config_limits(&config).map_err(|reason| self.config_refused(class, Refusal::whole(reason)))?;
         self.change_config(class, Some(Arc::new(config)))
     }
 

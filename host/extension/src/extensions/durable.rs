@@ -291,7 +291,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
         |reason: String| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()));
     let bytes = fs::read(path)?;
     let Formatted { format, value } =
-        serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        weir_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     if format != FORMAT {
         return Err(unreadable(format!("its format is {format}, this weir reads {FORMAT}")));
     }

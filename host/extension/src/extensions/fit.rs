@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::Extensions;
 use super::key::{ClassName, Kind, kinds_in_words};
 use super::register::{Over, Refused};
+use super::schema::check_config_limits;
 
 /// Whether a class is what the file says that it is, and takes the configuration that stands there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,10 @@ impl Extensions {
     ///
     /// Calls into the extension the first time that it is given this configuration.
     pub fn fit(&self, class: &ClassName, kind: Option<Kind>, config: Option<&Value>) -> Fit {
+        let in_file = config.or_else(|| self.door.as_ref()?.options.config_of(class));
+        if let Some(Err(reason)) = in_file.map(check_config_limits) {
+            return Fit::Wrong(format!("{class} does not take it: {reason}"));
+        }
         let Some(entry) = self.entry(class) else { return self.fit_of_refused(class, kind) };
         let version = match &entry.opened {
             Ok(version) => version,

@@ -10,8 +10,10 @@ use std::time::SystemTime;
 use serde_json::Value;
 
 use super::errors::RegisterError;
+use super::info::Registered;
 use super::key::{Checksums, ClassName, Key, Kind, Scope};
 use super::reference::Reference;
+use super::schema::check_config_limits;
 use super::version::Version;
 use super::{Books, Extensions};
 
@@ -118,6 +120,13 @@ impl Extensions {
     /// Whether what a reference stands for is there, and takes what it is given.
     pub(super) fn check_reference(&self, version: &Version) -> Result<(), RegisterError> {
         let Some(reference) = version.refers_to() else { return Ok(()) };
+        if let Some(Err(reason)) = reference.config.as_ref().map(check_config_limits) {
+            return Err(RegisterError::ConfigRefused {
+                class: reference.class.clone(),
+                path: String::new(),
+                reason,
+            });
+        }
         let found = self.configured(&reference.class, Kind::Filter, reference.config.as_ref());
         found.map(drop).map_err(|unavailable| RegisterError::Refused(unavailable.to_string()))
     }

@@ -22,6 +22,7 @@ use super::door::read_whole;
 use super::errors::RegisterError;
 use super::info::{Inspection, Registered};
 use super::key::{Checksums, ClassName, Key, Scope};
+use super::schema::check_config_limits;
 use super::table::{Entry, Origin};
 use super::{Books, Door, Extensions, Source, no_config};
 use crate::message::Field;
@@ -115,6 +116,9 @@ impl Extensions {
             Source::File(_) => return Err(RegisterError::Refused("a file is not sent".to_owned())),
         };
         let checksums = door.measure(&bytes, crc32, sha256.as_deref())?;
+        if let Some(Err(reason)) = config.as_ref().map(check_config_limits) {
+            return Err(RegisterError::ConfigRefused { class, path: String::new(), reason });
+        }
         let (origin, config) = (Origin::Upload(from), config.map(Arc::new));
         if config.is_some() && self.set_by_file(&class) {
             return Err(RegisterError::ConfigSetByFile { key: config_key(&class) });

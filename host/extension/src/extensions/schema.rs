@@ -27,6 +27,41 @@ const MAX_DEPTH: usize = 100;
 /// handed to every instance.
 pub const MAX_CONFIG_BYTES: usize = 256 * 1024;
 
+/// How deep a new configuration may nest. Common JSON readers stop at 127 levels, and records and admin responses
+/// add up to four around a configuration.
+pub const MAX_CONFIG_DEPTH: usize = 120;
+
+/// `serde_json` reads an object that begins with this key as a document in a string, or fails.
+const RESERVED_KEY: &str = "$serde_json::private::RawValue";
+
+/// Checks that a new configuration can be stored and read back, whatever its extension says of it. Configurations
+/// that are already stored are not checked again.
+///
+/// # Errors
+/// The limit that it exceeds.
+pub fn check_config_limits(config: &Value) -> Result<(), String> {
+    check_nesting(config, MAX_CONFIG_DEPTH)?;
+    match config.to_string().len() {
+        0..=MAX_CONFIG_BYTES => Ok(()),
+        size => Err(format!("it has {size} bytes, at most {MAX_CONFIG_BYTES} are taken")),
+    }
+}
+
+fn check_nesting(value: &Value, levels: usize) -> Result<(), String> {
+    let check = |inner| check_nesting(inner, levels - 1);
+    match value {
+        Value::Array(_) | Value::Object(_) if levels == 0 => {
+            Err(format!("it is nested deeper than {MAX_CONFIG_DEPTH} levels"))
+        }
+        Value::Object(members) if members.contains_key(RESERVED_KEY) => {
+            Err(format!("the key {RESERVED_KEY:?} is reserved"))
+        }
+        Value::Object(members) => members.values().try_for_each(check),
+        Value::Array(items) => items.iter().try_for_each(check),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(()),
+    }
+}
+
 /// A configuration is not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
@@ -102,23 +137,39 @@ impl Schema {
 struct References<'s> {
     root: &'s Value,
     /// What was counted, by place: what is referred to twice is looked at once.
-    known: HashMap<*const Value, u64>,
+    known: HashMap<*const Value, Extent>,
+}
+
+/// The size of a part of a schema with its references written out.
+#[derive(Clone, Copy)]
+struct Extent {
+    values: u64,
+    /// Levels below it.
+    height: usize,
+}
+
+impl Extent {
+    fn add(&mut self, inner: Self) {
+        self.values += inner.values;
+        self.height = self.height.max(inner.height + 1);
+    }
 }
 
 impl<'s> References<'s> {
     /// How many values `at` comes to, references written out.
-    fn written_out(&mut self, at: &'s Value, depth: usize) -> Result<u64, String> {
-        if depth > MAX_DEPTH {
+    fn written_out(&mut self, at: &'s Value, depth: usize) -> Result<Extent, String> {
+        let known = self.known.get(&ptr::from_ref(at)).copied();
+        if depth + known.map_or(0, |known| known.height) > MAX_DEPTH {
             return Err(format!("it nests deeper than {MAX_DEPTH}, or refers to itself"));
         }
-        if let Some(count) = self.known.get(&ptr::from_ref(at)) {
-            return Ok(*count);
+        if let Some(known) = known {
+            return Ok(known);
         }
-        let mut count = 1;
+        let mut extent = Extent { values: 1, height: 0 };
         match at {
             Value::Array(items) => {
                 for item in items {
-                    count += self.written_out(item, depth + 1)?;
+                    extent.add(self.written_out(item, depth + 1)?);
                 }
             }
             Value::Object(members) => {
@@ -138,18 +189,18 @@ impl<'s> References<'s> {
                         }
                         _ => member,
                     };
-                    count += self.written_out(next, depth + 1)?;
+                    extent.add(self.written_out(next, depth + 1)?);
                 }
             }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
         }
-        if count > MAX_WRITTEN_OUT {
+        if extent.values > MAX_WRITTEN_OUT {
             return Err(format!(
                 "it is larger than {MAX_WRITTEN_OUT} values with its references written out"
             ));
         }
-        self.known.insert(ptr::from_ref(at), count);
-        Ok(count)
+        self.known.insert(ptr::from_ref(at), extent);
+        Ok(extent)
     }
 
     /// What a reference refers to.
@@ -168,5 +219,52 @@ fn one_line(text: &str) -> String {
     match line.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn nested(depth: usize, key: &str, innermost: Value) -> Value {
+        (0..depth).fold(innermost, |inner, _| json!({ key: inner }))
+    }
+
+    #[test]
+    fn a_configuration_within_the_limits_can_be_read_back() {
+        for config in [nested(120, "a", json!(1)), json!([f64::MAX, f64::MIN, 5e-324, u64::MAX]), json!("\0")]
+        {
+            check_config_limits(&config).unwrap();
+            serde_json::from_str::<Value>(&nested(4, "record", config).to_string()).unwrap();
+        }
+        for (config, cause) in [
+            (nested(121, "a", json!(1)), "deeper than 120 levels"),
+            (nested(120, "a", json!([])), "deeper than 120 levels"),
+            (json!({ "a": [{ "b": 1, RESERVED_KEY: 5 }] }), "is reserved"),
+            (json!("x".repeat(MAX_CONFIG_BYTES)), "it has 262146 bytes"),
+        ] {
+            let error = check_config_limits(&config).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    /// Each definition refers to one that has been measured already.
+    #[test]
+    fn the_depth_of_a_schema_adds_up_along_references() {
+        let schema = |definitions: usize| {
+            let mut all = json!({ "d00": true });
+            for n in 1..=definitions {
+                all[format!("d{n:02}")] =
+                    nested(40, "not", json!({ "$ref": format!("#/$defs/d{:02}", n - 1) }));
+            }
+            json!({ "$defs": all, "$ref": format!("#/$defs/d{definitions:02}") })
+        };
+        assert!(Schema::compile(&schema(2)).is_ok());
+        for definitions in [3, 60] {
+            let error = Schema::compile(&schema(definitions)).err().unwrap();
+            assert!(error.contains("nests deeper than 100"), "{error}");
+        }
     }
 }
