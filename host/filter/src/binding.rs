@@ -6,7 +6,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use weir_extension::{ClassName, TopicName, Unavailable};
+use weir_extension::{ClassName, TopicName, Unavailable, check_config_limits};
 
 /// The most filters that one binding may name.
 pub const MAX_FILTERS: usize = 32;
@@ -16,6 +16,14 @@ pub const MAX_PATTERN_BYTES: usize = 1024;
 
 /// The longest subscription of a binding, in bytes.
 pub const MAX_SUBSCRIPTION_BYTES: usize = 4096;
+
+/// The longest RocketMQ topic and group names, in bytes. Source: RocketMQ `Validators`.
+const MAX_ROCKETMQ_TOPIC_BYTES: usize = 127;
+const MAX_ROCKETMQ_GROUP_BYTES: usize = 255;
+
+/// The longest topic and subscription together, as JSON strings. They form the key of the stored binding, which has
+/// at most 32 KiB; only names full of escaped characters get there.
+const MAX_SCOPE_BYTES: usize = 31 * 1024;
 
 /// The most bindings that are kept. The table is copied at each change: at this many, in about a
 /// millisecond.
@@ -127,6 +135,17 @@ pub enum BindingError {
         /// What it names.
         group: String,
     },
+    /// Its topic, group or subscription is one that no filter could ever apply to, or that cannot be stored.
+    #[error("{0}")]
+    BadScope(String),
+    /// A filter's configuration exceeds a limit.
+    #[error("the configuration of {class} is refused: {reason}")]
+    BadConfig {
+        /// The filter's class.
+        class: ClassName,
+        /// The limit that it exceeds.
+        reason: String,
+    },
     /// Its pattern is empty, too long, no regular expression, or too large once compiled.
     #[error("pattern {pattern:?} cannot be used: {reason}")]
     BadPattern {
@@ -159,6 +178,52 @@ pub enum BindingError {
     /// One of its filters is there, and is no filter or refuses this configuration.
     #[error(transparent)]
     Filter(#[from] Unavailable),
+}
+
+impl Binding {
+    /// Checks the names and configurations of a new binding. Stored bindings are exempt, so that they can still be
+    /// listed and removed.
+    pub(crate) fn check_new(&self) -> Result<(), BindingError> {
+        self.check_scope().map_err(BindingError::BadScope)?;
+        for FilterRef { class, config } in &self.filters {
+            if let Some(Err(reason)) = config.as_ref().map(check_config_limits) {
+                return Err(BindingError::BadConfig { class: class.clone(), reason });
+            }
+        }
+        Ok(())
+    }
+
+    fn check_scope(&self) -> Result<(), String> {
+        match &self.target {
+            Target::Topic(topic) if topic.is_system() => {
+                Err(format!("{topic} is a system topic; filters do not apply to system topics"))
+            }
+            Target::Topic(topic) => match serde_json::json!([topic, self.subscription]).to_string().len() {
+                0..=MAX_SCOPE_BYTES => Ok(()),
+                size => Err(format!(
+                    "topic and subscription have {size} bytes when escaped as JSON; the limit is {MAX_SCOPE_BYTES}"
+                )),
+            },
+            Target::Pattern(_) => Ok(()),
+            Target::Group(names) => {
+                let (topic, group) = names.split_once('@').unwrap_or((names, ""));
+                check_rocketmq_name("topic", topic, MAX_ROCKETMQ_TOPIC_BYTES)?;
+                check_rocketmq_name("group", group, MAX_ROCKETMQ_GROUP_BYTES)
+            }
+        }
+    }
+}
+
+fn check_rocketmq_name(what: &str, name: &str, max_bytes: usize) -> Result<(), String> {
+    if name.len() > max_bytes {
+        return Err(format!("the RocketMQ {what} name has {} bytes; the limit is {max_bytes}", name.len()));
+    }
+    match name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '%' | '|' | '_' | '-')) {
+        None => Ok(()),
+        Some(bad) => Err(format!(
+            "the RocketMQ {what} name {name:?} contains {bad:?}; letters, digits and % | _ - are allowed"
+        )),
+    }
 }
 
 impl fmt::Display for Target {

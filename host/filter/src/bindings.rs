@@ -121,6 +121,7 @@ impl Bindings {
     /// A binding of the right shape, whose filters take what it gives them.
     fn checked(&self, binding: Binding) -> Result<Entry, BindingError> {
         let entry = Entry::new(binding)?;
+        entry.binding.check_new()?;
         for filter in &entry.binding.filters {
             let (class, config) = (&filter.class, filter.config.as_ref());
             match self.extensions.configured(class, Kind::Filter, config) {

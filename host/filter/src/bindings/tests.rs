@@ -273,3 +273,32 @@ fn bindings_are_written_as_people_write_them() {
         assert!(serde_json::from_value::<FilterRef>(bad.clone()).is_err(), "{bad}");
     }
 }
+
+#[test]
+fn a_new_binding_that_can_never_apply_is_refused_and_a_stored_one_is_kept() {
+    let group = |names: &str| binding(Target::Group(names.to_owned()), None, "test.A");
+    let configured = |config| Binding {
+        filters: vec![FilterRef { class: class("test.Missing"), config: Some(config) }],
+        ..group("T@G")
+    };
+    let escaped = exact(&format!("a/b/{}", "\"".repeat(4000)));
+    for (refused, cause) in [
+        (group("T@my group"), "group name \"my group\" contains ' '"),
+        (group("orders.eu@G"), "topic name \"orders.eu\" contains '.'"),
+        (group("T@*"), "contains '*'"),
+        (group("T@G\n"), "contains '\\n'"),
+        (group(&format!("{}@G", "T".repeat(128))), "128 bytes; the limit is 127"),
+        (group(&format!("T@{}", "G".repeat(70_000))), "70000 bytes; the limit is 255"),
+        (binding(exact("a/b/__change_events"), None, "test.A"), "is a system topic"),
+        (binding(escaped, Some(&"\u{1}".repeat(4096)), "test.A"), "when escaped as JSON"),
+        (configured((0..121).fold(json!(1), |inner, _| json!([inner]))), "deeper than 120 levels"),
+        (configured(json!("x".repeat(300_000))), "it has 300002 bytes"),
+    ] {
+        let table = table();
+        let error = table.put(refused.clone(), []).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+        assert_eq!(table.restore([refused.clone()]), [Ok(())]);
+        assert_eq!(table.remove(&refused.target, refused.subscription.as_deref()), Ok(true));
+    }
+    table().put(group(&format!("ns%a|_-{}@{}", "T".repeat(120), "G".repeat(255))), []).unwrap();
+}
