@@ -23,6 +23,7 @@ use rustix::process::{
 };
 use tracing::debug;
 
+use crate::clock::{Monitor, Observed};
 use crate::courtesy::in_pieces;
 use crate::{compiled, frame, native};
 
@@ -44,6 +45,12 @@ const MAX_COMPLAINT: u64 = 16 << 10;
 /// How long a child's output is read on after its end. What it wrote is in the pipe by then; a process that
 /// it started, and that left its group, may hold the pipe open for as long as it likes.
 const AFTERWARDS: Duration = Duration::from_secs(2);
+
+/// How often a child, or a thread that reads its output, is sampled.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A child is starved if it was active for less than one part in this many of its lifetime.
+const STARVED_RATIO: u32 = 10;
 
 /// How a child process is started: as this very program, which is to call [`child_main`] and nothing else then.
 ///
@@ -179,6 +186,8 @@ pub(crate) enum End {
     Itself,
     /// It took too long.
     Clock,
+    /// It got almost no processor time; see [`Errand::starved_after`].
+    Starved,
     /// [`Ender::end`] was called, or what it worked for is gone.
     Ender,
 }
@@ -212,17 +221,26 @@ impl Ender {
     }
 
     /// Waits for a child's end.
-    fn wait(&self, end: &Receiver<End>, timeout: Duration) -> End {
-        let begun = Instant::now();
-        while let Some(left) = timeout.checked_sub(begun.elapsed()) {
-            if let Ok(by) = end.recv_timeout(left.min(Duration::from_secs(1))) {
+    fn wait(&self, end: &Receiver<End>, child: u32, errand: &Errand<'_>) -> End {
+        let (begun, mut monitor) = (Instant::now(), Monitor::start(Observed::Process(child)));
+        loop {
+            if let Ok(by) = end.recv_timeout(SAMPLE_INTERVAL) {
                 return by;
             }
             if self.purpose.lock().as_ref().is_some_and(|purpose| purpose.strong_count() == 0) {
                 return End::Ender;
             }
+            let (active, lifetime) = (monitor.sample(), begun.elapsed());
+            if active >= errand.timeout {
+                return End::Clock;
+            }
+            if errand
+                .starved_after
+                .is_some_and(|after| lifetime >= after && active < lifetime / STARVED_RATIO)
+            {
+                return End::Starved;
+            }
         }
-        End::Clock
     }
 
     fn attach(&self, running: mpsc::Sender<End>) -> io::Result<()> {
@@ -241,8 +259,10 @@ pub(crate) struct Errand<'a> {
     pub(crate) input: &'a [u8],
     /// Where to keep what it makes, if anywhere.
     pub(crate) keep_at: Option<&'a Path>,
-    /// How long it may take by the clock.
+    /// The most active time that it may use. Waiting for a processor does not count.
     pub(crate) timeout: Duration,
+    /// After this much wall-clock time it is ended if it is starved.
+    pub(crate) starved_after: Option<Duration>,
     /// The most that is kept of its answer.
     pub(crate) max_output: u64,
 }
@@ -284,7 +304,7 @@ pub(crate) fn in_memory() -> io::Result<File> {
 fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) -> io::Result<Ended> {
     let output = Drained::start(child.stdout.take().expect("piped above"), errand.max_output)?;
     let complaint = Drained::start(child.stderr.take().expect("piped above"), MAX_COMPLAINT)?;
-    let pid = Pid::from_child(child);
+    let (id, pid) = (child.id(), Pid::from_child(child));
     let (ended, end) = mpsc::channel();
     let attached = ender.attach(ended.clone());
     let by = std::thread::scope(|scope| {
@@ -297,7 +317,7 @@ fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) 
             seen
         });
         let by = match attached {
-            Ok(()) => ender.wait(&end, errand.timeout),
+            Ok(()) => ender.wait(&end, id, errand),
             Err(_) => End::Ender,
         };
         if by != End::Itself {
@@ -309,11 +329,10 @@ fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) 
     // What it has started and left behind.
     kill(pid);
     let status = child.wait()?;
-    let until = Instant::now() + AFTERWARDS;
     Ok(Ended {
         input,
-        output: output.until(until),
-        complaint: String::from_utf8_lossy(&complaint.until(until)).into_owned(),
+        output: output.finish(),
+        complaint: String::from_utf8_lossy(&complaint.finish()).into_owned(),
         status,
         by,
     })
@@ -331,32 +350,38 @@ fn kill(child: Pid) {
 /// What a thread reads from a pipe.
 struct Drained {
     kept: Arc<Mutex<Vec<u8>>>,
-    at_end: Receiver<()>,
+    /// Names the thread, and is disconnected when the thread ends.
+    reader: Receiver<Observed>,
 }
 
 impl Drained {
     /// Reads to the end, keeping the first bytes: a writer whose reader stops would wait for ever.
     fn start(pipe: impl Read + Send + 'static, keep: u64) -> io::Result<Self> {
         let kept = Arc::default();
-        let (ended, at_end) = mpsc::channel();
+        let (running, reader) = mpsc::channel();
         let into = Arc::downgrade(&kept);
         std::thread::Builder::new().name("child-output".into()).spawn(move || {
+            // Nobody listens any more if it was given up.
+            let _ = running.send(Observed::this_thread());
             // What was read before an error is judged by its checksum.
             if let Err(error) = drain(pipe, keep, &into) {
                 debug!(%error, "a child's output cannot be read");
             }
-            // Nobody listens any more if it was given up.
-            let _ = ended.send(());
         })?;
-        Ok(Self { kept, at_end })
+        Ok(Self { kept, reader })
     }
 
-    /// What was read to the end, or until then. The thread of one that was given up ends, and closes the
-    /// pipe, as soon as something is written to it.
-    fn until(self, then: Instant) -> Vec<u8> {
-        let left = then.saturating_duration_since(Instant::now());
-        if let Err(RecvTimeoutError::Timeout) = self.at_end.recv_timeout(left) {
-            debug!("something that a child has started holds its output open");
+    /// What was read to the end, or within [`AFTERWARDS`] of the thread's active time. The thread of one that was given
+    /// up ends, and closes the pipe, as soon as something is written to it.
+    fn finish(self) -> Vec<u8> {
+        if let Ok(thread) = self.reader.recv() {
+            let mut monitor = Monitor::start(thread);
+            while let Err(RecvTimeoutError::Timeout) = self.reader.recv_timeout(SAMPLE_INTERVAL) {
+                if monitor.sample() >= AFTERWARDS {
+                    debug!("something that a child has started holds its output open");
+                    break;
+                }
+            }
         }
         std::mem::take(&mut *self.kept.lock())
     }

@@ -54,7 +54,7 @@ const CHILD_MEMORY: u64 = 1 << 30;
 /// Processor seconds of the child, which has one thread.
 const CHILD_CPU_SECONDS: u64 = 60;
 
-/// How long a child may take by the clock, if it waits instead of working.
+/// The active time that a child may use. One that works reaches [`CHILD_CPU_SECONDS`] first, so this ends one that blocks.
 const CHILD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// As above, where nobody waits for it.
@@ -66,6 +66,9 @@ const CHILD_NICE: i32 = 10;
 
 /// As above, where nobody waits for it: a seventieth.
 const BEHIND_NICE: i32 = 19;
+
+/// A child that a caller waits for is restarted at weir's own priority if other work has starved it for this long.
+const STARVED_AFTER: Duration = Duration::from_secs(10);
 
 /// The most compiled code that is taken from a child. A component of 13 MB compiles to three times that.
 const MAX_COMPILED: u64 = 256 << 20;
@@ -324,7 +327,9 @@ fn run(
     timeout: Duration,
     ender: &Ender,
 ) -> Result<Ended, NotCompiled> {
-    let errand = Errand { task, input, keep_at: Some(keep_at), timeout, max_output: MAX_ANSWER };
+    let starved_after = (task != Task::Behind).then_some(STARVED_AFTER);
+    let errand =
+        Errand { task, input, keep_at: Some(keep_at), timeout, starved_after, max_output: MAX_ANSWER };
     // A child is as nice as the thread that starts it: so it is from its first instruction, and its start takes milliseconds.
     let nicely = || {
         // A courtesy: who is nicer already stays so.
@@ -335,9 +340,17 @@ fn run(
         let thread = thread::Builder::new().name("weir-child".into()).spawn_scoped(scope, nicely)?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
+    // An unprivileged process cannot raise the priority of a child that is already running.
+    .and_then(|ended| match ended.by {
+        End::Starved => child::run(command, &Errand { starved_after: None, ..errand }, ender),
+        End::Itself | End::Clock | End::Ender => Ok(ended),
+    })
     .map_err(|error| NotCompiled::Failed(format!("the compiler cannot be run: {error}")))?;
     match (ended.by, ended.status.code()) {
-        (End::Clock, _) => Err(NotCompiled::TooLarge(format!("longer than {} s", timeout.as_secs()))),
+        (End::Clock | End::Starved, _) => Err(NotCompiled::Failed(format!(
+            "the compiler was stuck for longer than {} s",
+            timeout.as_secs()
+        ))),
         (End::Ender, _) => Err(NotCompiled::GivenUp),
         (End::Itself, Some(0)) => Ok(ended),
         (End::Itself, Some(code)) if code == i32::from(REFUSED) => {

@@ -12,6 +12,7 @@
 mod artifact;
 pub mod builtin;
 mod child;
+pub mod clock;
 mod compiled;
 mod component;
 mod courtesy;

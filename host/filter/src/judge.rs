@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use weir_extension::clock::Stopwatch;
 use weir_extension::{
     About, Broke, BrokeKind, Configured, MessageFilter, Messages, Tally, Trial, Unavailable, Verdict,
     give_way, last_words,
@@ -161,7 +162,7 @@ impl Worker {
                     return chain.held_up(id, Paused::breaks_on_everything(class, broke, rest));
                 }
             }
-            let asked = beside.as_ref().map(|beside| (beside, Instant::now()));
+            let asked = beside.as_ref().map(|beside| (beside, Stopwatch::start(!filter.is_component())));
             let n_asked = batch.rows.len();
             let answers =
                 match self.ask_on_trial(filter, trial.as_ref(), messages, &batch.rows, asking.in_turn) {
@@ -177,9 +178,9 @@ impl Worker {
                 batch.end_at(end);
                 self.forget_asked_from(end);
             }
-            if let Some((beside, asked)) = asked {
+            if let Some((beside, mut asked)) = asked {
                 let said = batch.rows.iter().copied().zip(answers.iter().map(Answer::said));
-                self.note(beside.asked(said, asked.elapsed()));
+                self.note(beside.asked(said, asked.lap()));
             }
             let mut policy = batch.policy;
             match every_one_broke(&answers) {
@@ -309,7 +310,7 @@ impl Worker {
         in_turn: bool,
     ) -> Result<Vec<Answer>, Unavailable> {
         let mut tally = Tally::default();
-        let mut clock = Clock::new(self.patience(), in_turn.then_some(TURN));
+        let mut clock = Clock::new(filter, self.patience(), in_turn.then_some(TURN));
         let answers = self.ask_all(filter, messages, rows, &mut clock, &mut tally).map(|mut answers| {
             if !in_turn && answers.len() < rows.len() {
                 tracing::warn!(
@@ -349,9 +350,9 @@ impl Worker {
         messages: &Messages<'_>,
         rows: &[u32],
     ) -> (Vec<Answer>, Duration) {
-        let mut clock = Clock::new(self.patience(), Some(self.patience()));
+        let mut clock = Clock::new(filter, self.patience(), Some(self.patience()));
         let answers = self.ask_all(filter, messages, rows, &mut clock, &mut Tally::default());
-        let took = clock.spent();
+        let took = clock.active();
         let answers = answers.map(|mut answers| {
             answers.resize_with(rows.len(), || Answer::NotReached);
             answers

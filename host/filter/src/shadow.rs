@@ -13,12 +13,13 @@ use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::{error, warn};
+use weir_extension::clock::thread_cpu_time;
 use weir_extension::{Candidate, ClassName, Extensions, Field, Messages, aside};
 
 mod beside;
@@ -288,7 +289,7 @@ impl Shadow {
             if self.ended.load(Ordering::Relaxed) {
                 return;
             }
-            let began = Instant::now();
+            let began = thread_cpu_time();
             // It judges for nobody: what is half done is nothing that anybody sees.
             let judged = catch_unwind(AssertUnwindSafe(|| self.judge(&mut asker, &asked, &*messages)));
             if let Err(panic) = judged {
@@ -296,7 +297,7 @@ impl Shadow {
                 self.candidate.stop(format!("judging it panicked: {}", panic_text(&*panic)));
             }
             self.waiting_bytes.fetch_sub(messages.bytes(), Ordering::Relaxed);
-            self.pace.spend(began.elapsed(), self.active.load(Ordering::Relaxed));
+            self.pace.spend(thread_cpu_time().saturating_sub(began), self.active.load(Ordering::Relaxed));
             if let Some(reason) = self.candidate.stopped() {
                 let (class, version) = (self.candidate.class(), self.candidate.version());
                 warn!(%class, version, reason, "candidate stopped; what is in force goes on");

@@ -37,8 +37,8 @@ const QUEUED_PER_THREAD: usize = 16;
 /// How many offers wait for the spare thread, at most: it may be held.
 const MAX_OFFERED: usize = 256;
 
-/// How long one call of an extension holds a thread before it counts as one that does not come back. Components end
-/// at their deadline, which is far below.
+/// How long one call of an extension runs or blocks before it counts as one that does not come back. Components end
+/// at their deadline instead.
 const HELD_AFTER: Duration = Duration::from_secs(10);
 
 /// Another thread is started in place of one that is held, where work waits for it after this part of that time …
@@ -324,6 +324,7 @@ impl Threads {
         let (own, queues, of) = (self.of, Arc::clone(&self.queues), Arc::clone(&seat));
         let handle = std::thread::Builder::new().name("weir-judge".to_owned()).spawn(move || {
             let _running: Sender<()> = running;
+            of.attach();
             work(own, &queues, &of);
         })?;
         Ok(Thread { seat, handle, end })
@@ -343,6 +344,7 @@ impl Threads {
         let mut held = all.iter().filter(|thread| thread.seat.is_replaced()).count();
         let mut started = Vec::new();
         for Thread { seat, .. } in &*all {
+            seat.sample();
             let is_soon = !self.queues.of(self.of).is_empty() && held < MAX_HELD_SOONER;
             let after = if is_soon { self.held_after / SOONER } else { self.held_after };
             let is_news = seat.tell(self.held_after);
@@ -373,7 +375,8 @@ impl Thread {
     /// Waits for its end, unless an extension holds it.
     fn end_within(self, held_after: Duration) {
         loop {
-            if self.seat.is_held(held_after) {
+            // By the wall clock: a shutdown must end in time on a busy machine, too.
+            if self.seat.held_for() >= held_after {
                 tracing::error!("a judging thread is left behind: an extension holds it");
                 return;
             }

@@ -37,7 +37,8 @@ pub(crate) fn shell_before(script: &str, command: &ChildCommand) -> ChildCommand
 const LONG: Duration = Duration::from_secs(60);
 
 fn ran(script: &str, input: &[u8], timeout: Duration) -> Ended {
-    let errand = Errand { task: Task::Winch, input, keep_at: None, timeout, max_output: 100 };
+    let errand =
+        Errand { task: Task::Winch, input, keep_at: None, timeout, starved_after: None, max_output: 100 };
     run(&shell(script), &errand, &Ender::default()).unwrap()
 }
 
@@ -59,7 +60,8 @@ fn a_child_that_reads_nothing_and_one_that_says_much_do_not_block() {
 #[test]
 fn a_compiler_sees_nothing_of_the_environment_and_a_library_all_of_it() {
     let path = |task| {
-        let errand = Errand { task, input: b"", keep_at: None, timeout: LONG, max_output: 1000 };
+        let errand =
+            Errand { task, input: b"", keep_at: None, timeout: LONG, starved_after: None, max_output: 1000 };
         let ended = run(&shell("echo ${HOME-none} $WEIR_CHILD"), &errand, &Ender::default()).unwrap();
         String::from_utf8(ended.output).unwrap()
     };
@@ -71,7 +73,14 @@ fn a_compiler_sees_nothing_of_the_environment_and_a_library_all_of_it() {
 #[test]
 fn a_child_is_ended_by_another_thread_and_none_started_after() {
     let ender = Ender::default();
-    let errand = Errand { task: Task::Behind, input: b"", keep_at: None, timeout: LONG, max_output: 0 };
+    let errand = Errand {
+        task: Task::Behind,
+        input: b"",
+        keep_at: None,
+        timeout: LONG,
+        starved_after: None,
+        max_output: 0,
+    };
     let begun = Instant::now();
     std::thread::scope(|scope| {
         let running = scope.spawn(|| run(&shell("exec cat < /dev/zero"), &errand, &ender).unwrap().by);
@@ -89,7 +98,14 @@ fn a_child_is_ended_by_another_thread_and_none_started_after() {
 fn a_child_is_ended_when_what_it_works_for_is_gone() {
     let ender = Ender::default();
     ender.work_for(Weak::<()>::new());
-    let errand = Errand { task: Task::Behind, input: b"", keep_at: None, timeout: LONG, max_output: 0 };
+    let errand = Errand {
+        task: Task::Behind,
+        input: b"",
+        keep_at: None,
+        timeout: LONG,
+        starved_after: None,
+        max_output: 0,
+    };
     assert_eq!(run(&shell("exec cat < /dev/zero"), &errand, &ender).unwrap().by, End::Ender);
 }
 

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
 use super::imports::State;
+use crate::clock::thread_cpu_time;
 use crate::courtesy::{BETWEEN_TIMED_OFFERS, give_way};
 use crate::said;
 
@@ -125,8 +125,7 @@ impl Allowance {
     }
 
     fn look(&mut self) -> UpdateDeadline {
-        let now = clock_gettime(ClockId::ThreadCPUTime);
-        let now = Duration::try_from(now).expect("no thread has run for less than nothing");
+        let now = thread_cpu_time();
         let ran = now.saturating_sub(*self.first_look.get_or_insert(now));
         if ran >= self.deadline {
             return UpdateDeadline::Interrupt;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use super::reference::Reference;
 use super::schema::{MAX_CONFIG_BYTES, Refusal, Schema};
 use super::times::{Histogram, Times};
 use crate::artifact::{CompiledBy, Cost, Limits, Loaded};
+use crate::clock::Stopwatch;
 use crate::filter::Verdict;
 use crate::filter::{Broke, BrokeKind, MessageFilter};
 use crate::lister::{ListRequest, TopicLister, TopicSet, Topics};
@@ -215,9 +216,9 @@ impl MessageFilter for Counted<dyn MessageFilter> {
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), Broke> {
         let Some((class, limits)) = &self.uncut else { return self.instance.judge(messages, rows, verdicts) };
-        let (began, deadline) = (Instant::now(), limits.deadline_of(rows.len()));
+        let (mut stopwatch, deadline) = (Stopwatch::start(true), limits.deadline_of(rows.len()));
         let judged = self.instance.judge(messages, rows, verdicts);
-        let took = began.elapsed();
+        let took = stopwatch.lap();
         if took > deadline {
             let late = self.counters.late_calls.fetch_add(1, Ordering::Relaxed) + 1;
             // The first, the second, the fourth, …: it may be late with every call.

@@ -112,6 +112,7 @@ impl Rehearsals {
             input: &input,
             keep_at: None,
             timeout: self.patience,
+            starved_after: None,
             max_output: MAX_OUTPUT,
         };
         let ended = child::run(&self.command, &errand, &Ender::default()).map_err(not_run)?;
@@ -150,8 +151,14 @@ impl Rehearsals {
 /// When it is refused, or the child ended otherwise.
 pub(super) fn in_child(command: &ChildCommand, path: &Path, patience: Duration) -> Result<(), Refusal> {
     let input = path.as_os_str().as_bytes();
-    let errand =
-        Errand { task: Task::Library, input, keep_at: None, timeout: patience, max_output: MAX_OUTPUT };
+    let errand = Errand {
+        task: Task::Library,
+        input,
+        keep_at: None,
+        timeout: patience,
+        starved_after: None,
+        max_output: MAX_OUTPUT,
+    };
     let ended = child::run(command, &errand, &Ender::default())
         .map_err(|error| format!("the child that is to open it first cannot be run: {error}"))?;
     match frame::content(Task::Library.as_str(), &ended.output) {
@@ -188,7 +195,7 @@ fn died(ended: &Ended, patience: Duration, What { doing, when, hint }: &What) ->
         said => format!("; it said: {said}"),
     };
     match (ended.by, signal_of(ended.status), ended.status.code()) {
-        (End::Clock, ..) => {
+        (End::Clock | End::Starved, ..) => {
             format!("{doing} did not end within {patience:?}: {hint}{said}")
         }
         (End::Ender, ..) => format!("{doing} was given up, as weir is stopping"),

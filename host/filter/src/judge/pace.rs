@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use weir_extension::Configured;
+use weir_extension::clock::Stopwatch;
 
 /// A filter is costly if two calls in a row take longer. One may have only waited for a processor.
 const LONG: Duration = Duration::from_millis(1);
@@ -122,11 +123,12 @@ impl Pace {
     }
 }
 
-/// The time that a filter has for a batch.
+/// The time that a filter has for a batch, in active time: waiting for a processor does not count.
 pub(crate) struct Clock {
     began: Instant,
-    /// When the last call ended.
-    at: Instant,
+    stopwatch: Stopwatch,
+    /// The sum of all laps.
+    active: Duration,
     /// Spent in calls that broke, and how much of that there may be.
     lost: Duration,
     patience: Duration,
@@ -135,21 +137,30 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    pub(crate) fn new(patience: Duration, turn: Option<Duration>) -> Self {
-        let began = Instant::now();
-        Self { began, at: began, lost: Duration::ZERO, patience, turn }
+    pub(crate) fn new(filter: &Configured, patience: Duration, turn: Option<Duration>) -> Self {
+        let stopwatch = Stopwatch::start(!filter.is_component());
+        Self {
+            began: stopwatch.last_lap(),
+            stopwatch,
+            active: Duration::ZERO,
+            lost: Duration::ZERO,
+            patience,
+            turn,
+        }
     }
 
     /// The time since the last call of this, or since it began.
     pub(crate) fn lap(&mut self) -> Duration {
-        let now = Instant::now();
-        now.duration_since(std::mem::replace(&mut self.at, now))
+        let lap = self.stopwatch.lap();
+        self.active += lap;
+        lap
     }
 
     /// The time since the last call does not count.
     pub(crate) fn skip(&mut self) {
-        let skipped = self.lap();
-        self.began += skipped;
+        let before = self.stopwatch.last_lap();
+        self.stopwatch.lap();
+        self.began += self.stopwatch.last_lap().duration_since(before);
     }
 
     /// So much was spent in a call that broke.
@@ -157,14 +168,19 @@ impl Clock {
         self.lost += time;
     }
 
-    /// From the beginning to the end of the last call.
+    /// Wall-clock time from the beginning to the end of the last call, for the latency metrics.
     pub(crate) fn spent(&self) -> Duration {
-        self.at.duration_since(self.began)
+        self.stopwatch.last_lap().duration_since(self.began)
+    }
+
+    /// Active time from the beginning to the end of the last call.
+    pub(crate) fn active(&self) -> Duration {
+        self.active
     }
 
     /// Whether the messages that are left have to wait.
     pub(crate) fn is_up(&self) -> bool {
-        let going = self.spent().saturating_sub(self.lost);
+        let going = self.active.saturating_sub(self.lost);
         self.lost >= self.patience || self.turn.is_some_and(|turn| going >= turn)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use weir_extension::clock::thread_cpu_time;
 use weir_extension::{Candidate, Configured, Extensions, Field, Kind, aside};
 
 use super::beside::Asker;
@@ -28,6 +29,8 @@ pub struct Rehearsal {
     fields: Arc<[Field]>,
     seen: Comparison,
     pace: Pace,
+    /// The CPU time of its thread after the last batch.
+    cpu_time: Duration,
 }
 
 impl Rehearsal {
@@ -59,6 +62,7 @@ impl Rehearsal {
             fields,
             seen: Comparison::default(),
             pace: Pace::new(share),
+            cpu_time: Duration::ZERO,
         })
     }
 
@@ -69,7 +73,7 @@ impl Rehearsal {
         }
     }
 
-    /// Judges the first `rows` of these messages by both; gives back where they differ. The time that reading
+    /// Judges the first `rows` of these messages by both; gives back where they differ. The CPU time that reading
     /// took, since `began`, counts as spent.
     ///
     /// # Errors
@@ -96,7 +100,8 @@ impl Rehearsal {
             }
             self.asker.stop_if_due();
         });
-        self.pace.spend(began.elapsed(), 1);
+        let before = std::mem::replace(&mut self.cpu_time, thread_cpu_time());
+        self.pace.spend(self.cpu_time.saturating_sub(before).min(began.elapsed()), 1);
         judged.map(|()| differences)
     }
 

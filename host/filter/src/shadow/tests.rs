@@ -1,6 +1,7 @@
 //! Candidates beside what is in force: what they say is compared, and nothing else comes of it.
 
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use proptest::prelude::*;
 use serde_json::json;

@@ -1,12 +1,13 @@
 //! A thread as the watch sees it: whether a call holds it, whose call that is, and who waits for its end.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use weir_extension::Configured;
+use weir_extension::clock::{Monitor, Observed};
 
 use super::Panicked;
 use crate::chain::{Pinned, Standing};
@@ -106,6 +107,9 @@ pub(super) struct Seat {
     at: Mutex<AtWork>,
     /// Whose call took so long that the thread was replaced. Taken after `at`.
     slow: Mutex<Option<Arc<Configured>>>,
+    thread: OnceLock<Observed>,
+    /// The active time of the call that began at this `busy_since`. Taken after `at`.
+    monitor: Mutex<Option<(u64, Monitor)>>,
 }
 
 impl Seat {
@@ -117,6 +121,25 @@ impl Seat {
             replaced: AtomicBool::new(false),
             at: Mutex::default(),
             slow: Mutex::default(),
+            thread: OnceLock::new(),
+            monitor: Mutex::default(),
+        }
+    }
+
+    /// Makes the calling thread the one that is sampled.
+    pub(super) fn attach(&self) {
+        self.thread.get_or_init(Observed::this_thread);
+    }
+
+    /// Updates the active time of the current call. A call is measured from the first sample that finds it.
+    pub(super) fn sample(&self) {
+        let call = self.busy_since.load(Ordering::Relaxed);
+        match &mut *self.monitor.lock() {
+            Some((of, monitor)) if *of == call => _ = monitor.sample(),
+            other => {
+                let thread = self.thread.get().filter(|_| call != 0);
+                *other = thread.map(|thread| (call, Monitor::start(thread.clone())));
+            }
         }
     }
 
@@ -152,15 +175,18 @@ impl Seat {
         }
     }
 
-    fn held_for(&self) -> Duration {
+    /// Wall-clock time since the current call began.
+    pub(super) fn held_for(&self) -> Duration {
         match self.busy_since.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
             since => Duration::from_millis((self.now() + 1).saturating_sub(since)),
         }
     }
 
+    /// Whether the current call has run or blocked for this long. Waiting for a processor does not count.
     pub(super) fn is_held(&self, after: Duration) -> bool {
-        self.held_for() >= after
+        let call = self.busy_since.load(Ordering::Relaxed);
+        matches!(&*self.monitor.lock(), Some((of, monitor)) if *of == call && monitor.active() >= after)
     }
 
     pub(super) fn is_replaced(&self) -> bool {
@@ -184,17 +210,18 @@ impl Seat {
     pub(super) fn tell(&self, after: Duration) -> bool {
         let mut at = self.at.lock();
         // It may have come back, and have begun something else.
-        let held_for = self.held_for();
-        if held_for < after {
+        if !self.is_held(after) {
             return false;
         }
-        let calling = self.calling.load(Ordering::Relaxed);
+        let (held_for, calling) = (self.held_for(), self.calling.load(Ordering::Relaxed));
         if calling == 0 {
             // It is on its way to its first call.
             return false;
         }
+        // A component is cut off at its deadline, however long that is configured to be.
+        let is_component = |chain: &Pinned| chain.filter(calling).is_some_and(|filter| filter.is_component());
         let Watched { chain, tell } = match std::mem::take(&mut *at) {
-            AtWork::Watched(watched) => watched,
+            AtWork::Watched(watched) if !is_component(&watched.chain) => watched,
             other => {
                 *at = other;
                 return false;
