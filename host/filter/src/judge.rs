@@ -240,15 +240,7 @@ impl Worker {
     ) -> Result<Vec<Answer>, Unavailable> {
         // One that stays away from a call is no help, nor is it to judge in the other's place.
         let last_good = trial.and_then(Trial::last_good).filter(|good| good.calls_away() == 0);
-        // One that has only broken so far goes on with its trial, but holds up no more than one message a time.
-        let is_one_enough = in_turn && last_good.is_some() && filter.only_broke() > 0;
-        let tried = if is_one_enough { &rows[..rows.len().min(1)] } else { rows };
-        let asked = self.ask(filter, messages, tried, in_turn).map(|mut answers| {
-            if answers.len() == tried.len() {
-                answers.resize_with(rows.len(), || Answer::NotReached);
-            }
-            answers
-        });
+        let asked = self.ask(filter, messages, rows, in_turn);
         let Some(trial) = trial else { return asked };
         let Some(last_good) = last_good else {
             if let Ok(answers) = &asked {
@@ -275,11 +267,6 @@ impl Worker {
             (Ok(second), _) => second,
             // Neither can be called.
             (Err(_), Some(unmade)) => return Err(unmade),
-            // Those behind it are asked about in turn.
-            (Err(_), None) if is_one_enough => {
-                answers.truncate(tried.len());
-                return Ok(answers);
-            }
             (Err(_), None) => left.iter().map(|_| Answer::NotReached).collect(),
         };
         if let Some(end) = places.get(second.len()) {
@@ -288,9 +275,7 @@ impl Worker {
         let verdicts = verdicts(&answers);
         let (mut broke, mut how) = (0, None);
         for (place, answer) in places.into_iter().zip(second) {
-            // The new one was not asked about all.
-            let is_known = place < tried.len();
-            if (answer.is_verdict() || !is_known)
+            if answer.is_verdict()
                 && let Answer::Broke(before) = std::mem::replace(&mut answers[place], answer)
             {
                 broke += 1;

@@ -213,9 +213,8 @@ fn a_trial_outlives_kill_9_with_its_last_good_version() {
         assert_eq!(traffic.arrived(), (1..=20).filter(|n| n % 2 == 1).collect::<Vec<_>>());
         assert_eq!(unjudged(&weir, topic), 0);
         let extension = weir.extension(CLASS).unwrap();
-        // It is tried on some of them: the last good one judges the rest.
         let [judged, broke] = ["judged", "broke"].map(|name| extension["trial"][name].as_u64().unwrap());
-        assert!(judged > 0 && judged == broke, "{extension}");
+        assert_eq!((judged, broke), (20, 20), "{extension}");
         weir = weir.kill().start();
         assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&trapping)));
     }

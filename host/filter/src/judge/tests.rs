@@ -539,18 +539,16 @@ fn a_version_that_breaks_on_everything_pauses_nothing_while_the_last_good_one_ju
 }
 
 #[test]
-fn a_version_that_has_only_broken_holds_up_one_message_a_turn() {
+fn a_trial_counts_every_message_of_a_turn() {
     let mut setting = on_trial(OnFailure::Withhold);
     setting.judge(&[&[Trap; 8], &[Accept; 8]]);
-    setting.calls();
     *setting.script.acts.lock() = vec![vec![Trap; 8], vec![Accept; 8]];
     let pinned = setting.chain.pin();
     let mut messages = Messages::new(Arc::clone(pinned.reads()));
     messages.append(8);
     let judgement = setting.worker.judge_turn(&pinned, &messages, 0);
     assert_eq!(judgement, Judgement::Judged(vec![Outcome::Accept; 8]));
-    assert_eq!(setting.calls(), [(0, vec![0]), (1, (0..8).collect())]);
-    check_trial(&setting, 9, 9);
+    check_trial(&setting, 16, 16);
 }
 
 #[test]
