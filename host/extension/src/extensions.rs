@@ -29,6 +29,7 @@ mod beside;
 mod candidate;
 mod config;
 mod configurations;
+mod crashes;
 mod door;
 mod durable;
 mod errors;
@@ -75,6 +76,7 @@ pub use version::{Configured, Counts, Identity, Tally};
 
 use crate::artifact::{Limits, Loader, LoaderFigures};
 use crate::builtin::Builtin;
+use crashes::Crashes;
 use durable::{Files, Found, Store};
 use key::Checksums;
 use opener::Opener;
@@ -177,6 +179,7 @@ struct Books {
     refused: BTreeMap<PathBuf, Refused>,
     /// Since when classes are not registered any more that somebody removed.
     removed: HashMap<ClassName, SystemTime>,
+    crashes: Crashes,
 }
 
 impl Extensions {

@@ -31,7 +31,7 @@ mod tests;
 pub(crate) use library::Libraries;
 use library::Library;
 use rehearsal::Rehearsals;
-pub(crate) use rehearsal::{rehearse, rehearse_configuration};
+pub(crate) use rehearsal::{is_crash, rehearse, rehearse_configuration};
 
 /// Who libraries are in their log lines, by the context that each was given. Grows with the libraries.
 static LOGGED_AS: RwLock<Vec<Speaker>> = RwLock::new(Vec::new());

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -188,6 +189,14 @@ struct What {
     hint: &'static str,
 }
 
+/// Part of every message about a library that ended its child process, and of no other.
+const CRASH_MARK: &str = "; that was a child of weir";
+
+/// Whether an error message reports that a library crashed or ended its child process.
+pub(crate) fn is_crash(message: &str) -> bool {
+    message.contains(CRASH_MARK)
+}
+
 /// What a child's end without an answer means.
 fn died(ended: &Ended, patience: Duration, What { doing, when, hint }: &What) -> String {
     let said = match sentence(&ended.complaint) {
@@ -199,14 +208,19 @@ fn died(ended: &Ended, patience: Duration, What { doing, when, hint }: &What) ->
             format!("{doing} did not end within {patience:?}: {hint}{said}")
         }
         (End::Ender, ..) => format!("{doing} was given up, as weir is stopping"),
+        (End::Itself, Some(signal), _) if ended.status.signal() == Some(Signal::KILL.as_raw()) => {
+            format!(
+                "the child process was killed {when}, with {signal}; the system may be out of memory{said}"
+            )
+        }
         (End::Itself, Some(signal), _) => {
-            format!("it crashed {when}, with {signal}; that was a child of weir{said}")
+            format!("it crashed {when}, with {signal}{CRASH_MARK}{said}")
         }
         (End::Itself, None, Some(code)) if code == i32::from(REFUSED) && !said.is_empty() => {
             format!("a child of weir could not open it{said}")
         }
         (End::Itself, None, code) => format!(
-            "it ended the process {when}, with exit code {}; that was a child of weir{said}",
+            "it ended the process {when}, with exit code {}{CRASH_MARK}{said}",
             code.unwrap_or_default()
         ),
     }

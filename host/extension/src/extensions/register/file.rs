@@ -132,6 +132,9 @@ impl Extensions {
         let origin = Origin::File(path.to_owned());
         {
             let books = self.books.lock();
+            if let Some(failure) = books.earlier_crash(&checksums.sha256) {
+                return Err(failure);
+            }
             // What it declares is known: it need not be opened to be refused once more.
             let known = books.conflicting.get(path).filter(|known| known.sha256 == checksums.sha256);
             if let Some(Taken { class, sha256 }) = known {
@@ -146,7 +149,12 @@ impl Extensions {
         let arrival = Arrival { scope, bytes, checksums, origin, declared, config, force: false };
         self.admit(door, &arrival).map_err(|failure| {
             let sha256 = Some(arrival.checksums.sha256.clone());
-            Failure { sha256, ..failure }
+            let mut failure = Failure { sha256, ..failure };
+            // The active version has been loaded before, so its crash at this start has an outside cause.
+            if !failure.class.as_ref().is_some_and(|class| self.waits_for(class, &arrival.checksums)) {
+                self.books.lock().note_crash(&mut failure);
+            }
+            failure
         })
     }
 

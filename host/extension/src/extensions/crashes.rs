@@ -1,0 +1,65 @@
+//! Native libraries that crashed the process in which they were first loaded.
+//!
+//! Loading runs a library's code with weir's permissions. After a crash the same bytes are not loaded again, under
+//! any file name, until weir restarts or the configuration of their class changes.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::Books;
+use super::errors::RegisterError;
+use super::key::ClassName;
+use super::register::Failure;
+use crate::native::is_crash;
+
+/// The most crashes that are remembered; the oldest is forgotten first.
+const MAX_CRASHES: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Crashes(VecDeque<Crash>);
+
+struct Crash {
+    sha256: String,
+    /// The class, if it is known, and the configuration that it had.
+    class: Option<ClassName>,
+    config: Option<Arc<Value>>,
+    reason: String,
+}
+
+impl Books {
+    /// Remembers the failure if it was a crash.
+    pub(super) fn note_crash(&mut self, failure: &mut Failure) {
+        let Failure { class, sha256: Some(sha256), error: RegisterError::Refused(reason) } = failure else {
+            return;
+        };
+        if !is_crash(reason) {
+            return;
+        }
+        reason.push_str("; the same bytes are not loaded again until weir restarts");
+        let config = class.as_ref().and_then(|class| self.configs.get(class)).cloned();
+        let Crashes(crashes) = &mut self.crashes;
+        crashes.retain(|crash| crash.sha256 != *sha256);
+        if crashes.len() == MAX_CRASHES {
+            crashes.pop_front();
+        }
+        crashes.push_back(Crash {
+            sha256: sha256.clone(),
+            class: class.clone(),
+            config,
+            reason: reason.clone(),
+        });
+    }
+
+    /// The earlier failure, if these bytes crashed with the current configuration.
+    pub(super) fn earlier_crash(&self, sha256: &str) -> Option<Failure> {
+        let Crash { class, config, reason, .. } =
+            self.crashes.0.iter().find(|crash| crash.sha256 == sha256)?;
+        (class.as_ref().and_then(|class| self.configs.get(class)) == config.as_ref()).then(|| Failure {
+            class: class.clone(),
+            sha256: Some(sha256.to_owned()),
+            error: RegisterError::Refused(reason.clone()),
+        })
+    }
+}
