@@ -101,10 +101,12 @@ impl Extensions {
         equal.find_map(|entry| entry.opened.as_ref().ok().cloned())
     }
 
-    /// Sums up what a version counts. What groups bring is known by itself alone: anybody chooses its names.
+    /// Sums up what a version counts. A reference counts nothing itself.
     pub(super) fn enroll(&self, key: &Key, version: &Version) {
         if key.is_installed() {
             self.totals.enroll(version);
+        } else if version.refers_to().is_none() {
+            self.totals.enroll_upload(version);
         }
     }
 

@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
@@ -19,6 +20,10 @@ const MAX_VERSIONS: usize = 32;
 
 /// So many classes are remembered; one that comes back after more than these begins at zero.
 const MAX_CLASSES: usize = 10_000;
+
+/// The class and version under which all uploads of RocketMQ groups are summed. Clients choose the real names, so
+/// their number has no useful bound.
+const GROUP_UPLOADS: (&str, &str) = ("weir.GroupUploads", "all");
 
 /// What all artifacts with one class and one version have done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,23 +56,35 @@ impl Totals {
     /// Sums up what this artifact counts from now on. To be called before anybody can call it.
     pub(super) fn enroll(&self, version: &Version) {
         let description = version.description();
+        self.enroll_as(&description.class, &description.version, version.counters());
+    }
+
+    /// As [`enroll`](Self::enroll), for an artifact that a RocketMQ group uploaded.
+    pub(super) fn enroll_upload(&self, version: &Version) {
+        let (class, label) = GROUP_UPLOADS;
+        self.enroll_as(&ClassName::new(class).expect("it is a valid class name"), label, version.counters());
+    }
+
+    fn enroll_as(&self, class: &ClassName, version: &str, counters: &Arc<Counters>) {
+        // An artifact that is installed and also uploaded is opened once, and must be counted once.
+        if counters.is_enrolled.swap(true, Ordering::Relaxed) {
+            return;
+        }
         let mut classes = self.classes.lock();
-        if !classes.contains_key(&description.class) && classes.len() >= MAX_CLASSES {
+        if !classes.contains_key(class) && classes.len() >= MAX_CLASSES {
             let idle = classes.iter_mut().find_map(|(class, totals)| {
                 totals.iter_mut().all(|total| !total.is_live()).then(|| class.clone())
             });
             idle.and_then(|class| classes.remove(&class));
         }
-        let totals = classes.entry(description.class.clone()).or_default();
-        let known = totals.iter().position(|total| total.version == description.version);
+        let totals = classes.entry(class.clone()).or_default();
+        let known = totals.iter().position(|total| total.version == version);
         let mut total = match known {
             Some(at) => totals.remove(at),
-            None => Total { version: description.version.clone(), gone: Counts::default(), live: Vec::new() },
+            None => Total { version: version.to_owned(), gone: Counts::default(), live: Vec::new() },
         };
         total.settle();
-        if !total.live.iter().any(|counters| Arc::ptr_eq(counters, version.counters())) {
-            total.live.push(Arc::clone(version.counters()));
-        }
+        total.live.push(Arc::clone(counters));
         if totals.len() >= MAX_VERSIONS
             && let Some(oldest) = totals.iter_mut().position(|total| !total.is_live())
         {

@@ -174,6 +174,8 @@ pub(super) struct Counters {
     stripes: [Stripe; STRIPES],
     /// Whether it has given a verdict.
     works: AtomicBool,
+    /// Whether the totals include it.
+    pub(super) is_enrolled: AtomicBool,
     broke: AtomicU64,
     passed_alone: AtomicU64,
     late_calls: AtomicU64,
