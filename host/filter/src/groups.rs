@@ -9,6 +9,7 @@
 
 mod body;
 mod members;
+mod turns;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -19,12 +20,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 use weir_extension::{
-    ClassName, Extensions, Kind, MAX_GROUPS, Reference, RegisterError, Registered, Scope, Source,
+    ClassName, Extensions, Kind, MAX_GROUPS, OfGroup, Reference, RegisterError, Registered, Scope, Source,
     Unavailable, digest_of,
 };
 
 pub use body::BodyError;
 use members::Members;
+use turns::Turns;
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::{Bindings, Entry};
@@ -37,6 +39,7 @@ pub struct GroupFilters {
     uploads: bool,
     /// Who sends what. Held for moments.
     members: Mutex<Members>,
+    turns: Turns,
     /// By `topic@group`. Held for moments.
     chains: Mutex<HashMap<String, Known>>,
     /// By `topic@group`: what was refused last. Held for moments.
@@ -124,7 +127,7 @@ pub struct Upload {
 pub enum Taken {
     /// It is in force.
     InForce(Registered),
-    /// Another member of the group sends its successor, which stays in force.
+    /// Another version stays in force: a member of the group sends it as the successor, or the upload may not replace it.
     Superseded,
 }
 
@@ -186,6 +189,7 @@ impl GroupFilters {
             bindings,
             uploads,
             members: Mutex::new(Members::new(Instant::now())),
+            turns: Turns::default(),
             chains: Mutex::default(),
             refused: Mutex::default(),
             missing: Mutex::default(),
@@ -204,6 +208,19 @@ impl GroupFilters {
     /// # Errors
     /// What was in force stays then.
     pub fn register(&self, upload: &Upload) -> Result<Taken, GroupError> {
+        self.register_with(upload, true)
+    }
+
+    /// As [`register`](Self::register), for an upload that declares the checksum 0: it never replaces the group's
+    /// registration. Source: RocketMQ 4.2 `FilterClassManager.registerFilterClass`.
+    ///
+    /// # Errors
+    /// As `register`, if the group has no registration.
+    pub fn register_if_absent(&self, upload: &Upload) -> Result<Taken, GroupError> {
+        self.register_with(upload, false)
+    }
+
+    fn register_with(&self, upload: &Upload, may_replace: bool) -> Result<Taken, GroupError> {
         let scope = Scope::of_group(&upload.topic, &upload.group);
         let name = scope.group().unwrap_or_default();
         let class = ClassName::new(&upload.class).map_err(GroupError::Class)?;
@@ -214,12 +231,43 @@ impl GroupFilters {
         let version = format!("{class} {}", digest_of(read.as_ref().unwrap_or(&upload.body)));
         // What one stands for may be installed by now.
         let is_reference = read.as_ref().is_ok_and(|bytes| Reference::is_one(bytes));
-        let began = Instant::now();
-        let stands = |known: &&Refusal| known.version == version && !known.again.is_now(began);
-        if let Some(known) = self.refused.lock().get(name).filter(stands) {
-            return Err(GroupError::Again(known.reason.clone()));
+        let is_kept_out = |active: Option<&OfGroup>| {
+            !may_replace && active.is_some_and(|active| members::name(active, &active.sha256) != version)
+        };
+
+        let active = self.extensions().of_group(&scope);
+        if is_kept_out(active.as_ref()) {
+            return Ok(Taken::Superseded);
         }
-        let taken = read.and_then(|bytes| self.take(&scope, class, &version, bytes, upload));
+        self.check_not_refused(name, &version)?;
+        let Upload { before, member, from, .. } = upload;
+        if read.is_ok()
+            && !self.members.lock().sends(&scope, &version, before, active.as_ref(), *member, Instant::now())
+        {
+            return Ok(Taken::Superseded);
+        }
+        let _turn = match (self.turns.try_take(name), &read) {
+            (Some(turn), _) => Some(turn),
+            (None, Err(_)) => None,
+            // Members that resend the active version do not wait for another member's compilation.
+            (None, Ok(bytes)) => match self.extensions().already_registered(&scope, &class, bytes) {
+                Some(registered) => return Ok(Taken::InForce(registered)),
+                None => Some(self.turns.take(name)),
+            },
+        };
+
+        // Another member may have had its turn since the checks above.
+        let (active, began) = (self.extensions().of_group(&scope), Instant::now());
+        if is_kept_out(active.as_ref())
+            || self.members.lock().is_superseded(&scope, &version, active.as_ref(), began)
+        {
+            return Ok(Taken::Superseded);
+        }
+        self.check_not_refused(name, &version)?;
+        let taken = read.and_then(|bytes| {
+            let source = Source::Group { group: scope.clone(), class, bytes, from: from.clone() };
+            Ok(Taken::InForce(self.extensions().register(source)?))
+        });
         if let Err(error) = &taken {
             let reason = error.to_string();
             let mut refused = self.refused.lock();
@@ -243,23 +291,13 @@ impl GroupFilters {
         taken
     }
 
-    fn take(
-        &self,
-        scope: &Scope,
-        class: ClassName,
-        version: &str,
-        bytes: Bytes,
-        upload: &Upload,
-    ) -> Result<Taken, GroupError> {
-        let in_force = self.extensions().of_group(scope);
-        let mut members = self.members.lock();
-        let (in_force, member) = (in_force.as_ref(), upload.member);
-        if !members.sends(scope, version, &upload.before, in_force, member, Instant::now()) {
-            return Ok(Taken::Superseded);
+    /// Repeats an earlier refusal of this version, until it is due for another attempt.
+    fn check_not_refused(&self, group: &str, version: &str) -> Result<(), GroupError> {
+        let stands = |known: &&Refusal| known.version == version && !known.again.is_now(Instant::now());
+        match self.refused.lock().get(group).filter(stands) {
+            Some(known) => Err(GroupError::Again(known.reason.clone())),
+            None => Ok(()),
         }
-        drop(members);
-        let source = Source::Group { group: scope.clone(), class, bytes, from: upload.from.clone() };
-        Ok(Taken::InForce(self.extensions().register(source)?))
     }
 
     /// Whether a group has registered something for itself.

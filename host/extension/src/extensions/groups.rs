@@ -76,6 +76,13 @@ impl Extensions {
         })
     }
 
+    /// The result of registering these bytes, if they are active for the group already. Changes nothing.
+    pub fn already_registered(&self, group: &Scope, class: &ClassName, bytes: &[u8]) -> Option<Registered> {
+        let key = Key { scope: group.clone(), class: class.clone() };
+        // An error here is reported by the registration that follows.
+        self.unchanged(&key, &Checksums::of(bytes)).ok().flatten()
+    }
+
     /// The configuration that is set for a key. A group's own has that of the configuration file: what REST sets is
     /// for what is installed.
     pub(super) fn config_set(&self, books: &Books, key: &Key) -> Option<Arc<Value>> {

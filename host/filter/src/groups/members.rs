@@ -101,7 +101,19 @@ impl Members {
         });
         versions[at].last = now;
         versions[at].senders.insert(member, now);
-        !versions[at + 1..].iter().any(|later| is_current(&later.name) && later.is_sent(now))
+        !is_superseded(versions, version, in_force, now)
+    }
+
+    /// Whether the active version is a successor of this one, and a live member sends it.
+    pub(super) fn is_superseded(
+        &self,
+        group: &Scope,
+        version: &str,
+        in_force: Option<&OfGroup>,
+        now: Instant,
+    ) -> bool {
+        let versions = self.groups.get(group.group().unwrap_or_default());
+        versions.is_some_and(|versions| is_superseded(versions, version, in_force, now))
     }
 
     /// The versions whose place the one in force has taken, as far as members still sent them lately.
@@ -122,7 +134,13 @@ impl Members {
     }
 }
 
-fn name(of: &OfGroup, sha256: &str) -> String {
+fn is_superseded(versions: &[Version], version: &str, in_force: Option<&OfGroup>, now: Instant) -> bool {
+    let current = in_force.map(|of| name(of, &of.sha256));
+    let mut later = versions.iter().skip_while(|known| known.name != version).skip(1);
+    later.any(|later| current.as_ref() == Some(&later.name) && later.is_sent(now))
+}
+
+pub(super) fn name(of: &OfGroup, sha256: &str) -> String {
     format!("{} {sha256}", of.key.class)
 }
 

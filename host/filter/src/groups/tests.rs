@@ -190,3 +190,53 @@ fn without_uploads_a_class_is_bound_by_its_name() {
     assert!(error.contains("demo.C is not registered"), "{error}");
     assert_eq!(gets(&filters, "G", None), "a ab");
 }
+
+#[test]
+fn concurrent_uploads_of_two_versions_swap_at_most_twice() {
+    const MEMBERS: u64 = 16;
+    let folder = tempfile::tempdir().unwrap();
+    let filters = open(folder.path(), true);
+    for group in ["one", "two", "three", "four"] {
+        let (start, before) = (std::sync::Barrier::new(MEMBERS as usize), filters.extensions().generation());
+        std::thread::scope(|scope| {
+            for member in 0..MEMBERS {
+                let body = if member % 2 == 0 { "weir:class=demo.A" } else { "weir:class=demo.B" };
+                let (upload, filters, start) =
+                    (Upload { member, ..upload(group, "p.F", body) }, &filters, &start);
+                scope.spawn(move || {
+                    start.wait();
+                    filters.register(&upload).unwrap();
+                });
+            }
+        });
+        let swaps = filters.extensions().generation() - before;
+        assert!(matches!(swaps, 1 | 2), "{swaps} swaps");
+    }
+}
+
+#[test]
+fn resending_the_active_version_does_not_wait_for_another_upload() {
+    let folder = tempfile::tempdir().unwrap();
+    let filters = open(folder.path(), true);
+    let active = upload("G", "p.F", "weir:class=demo.A");
+    filters.register(&active).unwrap();
+    let _compiling = filters.turns.take("T@G");
+    assert!(matches!(filters.register(&active), Ok(Taken::InForce(registered)) if registered.unchanged));
+}
+
+#[test]
+fn an_upload_without_a_checksum_never_replaces_a_registration() {
+    let folder = tempfile::tempdir().unwrap();
+    let filters = open(folder.path(), true);
+    for (class, body, is_active) in [
+        ("p.F", "weir:class=demo.A", true),
+        ("p.F", "weir:class=demo.B", false),
+        ("demo.B", "", false),
+        ("p.F", "public class F { }", false),
+        ("p.F", "weir:class=demo.A", true),
+    ] {
+        let taken = filters.register_if_absent(&upload("G", class, body)).unwrap();
+        assert_eq!(matches!(taken, Taken::InForce(_)), is_active, "{class} {body}");
+        assert_eq!(gets(&filters, "G", None), "a ab");
+    }
+}

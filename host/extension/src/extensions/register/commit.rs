@@ -291,7 +291,7 @@ impl Extensions {
     }
 
     /// Whether these bytes are in force already; an error if others with their CRC32 are.
-    pub(super) fn unchanged(
+    pub(in crate::extensions) fn unchanged(
         &self,
         key: &Key,
         checksums: &Checksums,
