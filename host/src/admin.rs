@@ -24,6 +24,7 @@ mod message_ttl;
 mod metrics;
 mod names;
 mod namespaces;
+mod no_body;
 mod offload;
 mod parameters;
 mod policies;

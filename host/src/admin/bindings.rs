@@ -11,6 +11,7 @@ use super::Shared;
 use super::api::{Api, get};
 use super::errors::Refusal;
 use super::names::{Params, Sent, from_json};
+use super::no_body::NoBody;
 
 pub(super) fn routes() -> Api {
     const WHICH: &[&str] = &["topic", "pattern", "group", "subscription"];
@@ -67,7 +68,11 @@ async fn put(State(admin): Shared, Sent(body): Sent) -> Result<StatusCode, Refus
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn remove(State(admin): Shared, Params(which): Params<Which>) -> Result<StatusCode, Refusal> {
+async fn remove(
+    State(admin): Shared,
+    Params(which): Params<Which>,
+    _: NoBody,
+) -> Result<StatusCode, Refusal> {
     let target = target(which.topic, which.pattern, which.group)?;
     match admin.broker.remove_binding(&target, which.subscription.as_deref()).await? {
         true => Ok(StatusCode::NO_CONTENT),

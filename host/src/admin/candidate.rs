@@ -18,6 +18,7 @@ use super::api::{Api, get, post};
 use super::errors::Refusal;
 use super::extensions::{Force, blocking};
 use super::names::{Class, Params};
+use super::no_body::NoBody;
 use super::{Shared, replay};
 
 pub(super) fn routes() -> Api {
@@ -46,6 +47,7 @@ async fn promote(
     Class(class): Class,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Params(Force { force }): Params<Force>,
+    _: NoBody,
 ) -> Result<Json<Registered>, Refusal> {
     let by = format!("POST from {peer}");
     Ok(Json(blocking(&admin, move |extensions| extensions.promote(&class, &by, force)).await??))

@@ -14,6 +14,7 @@ use super::auth::MayChange;
 use super::errors::Refusal;
 use super::names::{InNamespace, Named, Params, Sent, from_json};
 use super::namespaces::exists;
+use super::no_body::NoBody;
 use super::topics::info;
 
 /// What is sent.
@@ -40,15 +41,31 @@ pub(super) fn of_namespaces() -> Api {
 
 /// Source: Pulsar's `EntryFilters`.
 #[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct EntryFilters {
     /// Classes with commas between.
     #[serde(default)]
     entry_filter_names: Option<String>,
 }
 
+/// The parameters that Pulsar's admin clients send with policy calls. `authoritative` only matters between brokers,
+/// and `isGlobal=true` is refused for all routes.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Routing {
+    #[serde(rename = "authoritative")]
+    _authoritative: Option<String>,
+    #[serde(rename = "isGlobal")]
+    _is_global: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Asked {
+    #[serde(rename = "authoritative")]
+    _authoritative: Option<String>,
+    #[serde(rename = "isGlobal")]
+    _is_global: Option<String>,
     /// What holds for the topic, whoever has said so.
     #[serde(default)]
     applied: bool,
@@ -82,6 +99,7 @@ async fn set_of_topic(
     State(admin): Shared,
     MayChange: MayChange,
     Named(name): Named,
+    _: Params<Routing>,
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
     info(&admin, &name.base())?;
@@ -93,6 +111,8 @@ async fn remove_of_topic(
     State(admin): Shared,
     MayChange: MayChange,
     Named(name): Named,
+    _: Params<Routing>,
+    _: NoBody,
 ) -> Result<StatusCode, Refusal> {
     info(&admin, &name.base())?;
     admin.broker.remove_entry_filters(&Target::Topic(name.base())).await?;
@@ -102,6 +122,7 @@ async fn remove_of_topic(
 async fn of_one_namespace(
     State(admin): Shared,
     InNamespace(namespace): InNamespace,
+    _: Params<Routing>,
 ) -> Result<Response, Refusal> {
     exists(&admin, &namespace)?;
     Ok(told(admin.broker.entry_filters(&of_namespace(&namespace))))
@@ -111,6 +132,7 @@ async fn set_of_namespace(
     State(admin): Shared,
     MayChange: MayChange,
     InNamespace(namespace): InNamespace,
+    _: Params<Routing>,
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
     exists(&admin, &namespace)?;
@@ -122,6 +144,8 @@ async fn remove_of_namespace(
     State(admin): Shared,
     MayChange: MayChange,
     InNamespace(namespace): InNamespace,
+    _: Params<Routing>,
+    _: NoBody,
 ) -> Result<StatusCode, Refusal> {
     exists(&admin, &namespace)?;
     admin.broker.remove_entry_filters(&of_namespace(&namespace)).await?;

@@ -20,10 +20,12 @@ use super::api::{Api, get, post};
 use super::carried::Carried;
 use super::errors::Refusal;
 use super::names::{Class, Params, Sent, from_json};
+use super::no_body::NoBody;
 use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
     let one = get(show, "One extension")
+        .query(&["scope"])
         .put(register, "Register a component, as its class or as a candidate beside what is in force")
         .query(&["force", "shadow"])
         .body("the component")
@@ -37,7 +39,10 @@ pub(super) fn routes() -> Api {
         .route("/extensions", get(list, "All extensions"))
         .route("/extensions/{class}", one)
         .route("/extensions/{class}/config", config)
-        .route("/extensions/{class}/rollback", post(rollback, "Go back to the version before"))
+        .route(
+            "/extensions/{class}/rollback",
+            post(rollback, "Go back to the version before").query(&["force"]),
+        )
         .route("/refused", get(refused, "Files of the drop folder that are not in force, and why"))
         .route("/missing", get(missing, "Classes that something names, and that are not registered"))
 }
@@ -162,6 +167,11 @@ async fn register(
     headers: HeaderMap,
     body: Body,
 ) -> Result<(StatusCode, Json<Registered>), Refusal> {
+    if force && shadow {
+        return Err(Refusal::bad_request(
+            "force does not apply to a candidate; use it when the candidate is promoted",
+        ));
+    }
     let Received { bytes, crc32, sha256, config, _place } = received(&admin, &headers, body).await?;
     let from = format!("PUT from {peer}");
     let source = Source::Upload { class, bytes, crc32, sha256, config, force, from };
@@ -214,6 +224,11 @@ pub(super) async fn received<'a>(
         Some(_) => Refusal::bad_request(format!("the artifact could not be read: {error}")),
     })?;
     let config = carried.take(&mut bytes)?;
+    if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
+        let reason =
+            "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 describe a component, but the body has none";
+        return Err(Refusal::bad_request(reason));
+    }
     Ok(Received { bytes, crc32, sha256, config, _place })
 }
 
@@ -230,6 +245,7 @@ async fn rollback(
     Class(class): Class,
     Params(Back { force }): Params<Back>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    _: NoBody,
 ) -> Result<Json<RolledBack>, Refusal> {
     let by = format!("POST from {peer}");
     let rolled_back = blocking(&admin, move |extensions| extensions.rollback(&class, &by, force)).await??;
@@ -241,7 +257,13 @@ async fn remove(
     State(admin): Shared,
     Class(class): Class,
     Params(Removed { force, shadow, scope }): Params<Removed>,
+    _: NoBody,
 ) -> Result<StatusCode, Refusal> {
+    if shadow && scope.is_some() {
+        return Err(Refusal::bad_request(
+            "shadow and scope exclude each other: a RocketMQ group has no candidate",
+        ));
+    }
     let removed = blocking(&admin, move |extensions| match scope {
         Some(group) => extensions.remove_from_group(&Scope::Group(group), &class),
         None if shadow => extensions.remove_candidate(&class),
@@ -269,7 +291,7 @@ async fn set_config(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn clear_config(State(admin): Shared, Class(class): Class) -> Result<StatusCode, Refusal> {
+async fn clear_config(State(admin): Shared, Class(class): Class, _: NoBody) -> Result<StatusCode, Refusal> {
     blocking(&admin, move |extensions| extensions.clear_config(&class)).await??;
     Ok(StatusCode::NO_CONTENT)
 }

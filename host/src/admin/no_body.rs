@@ -1,0 +1,26 @@
+//! Extractor for changes that take no body. A body that is ignored can turn a narrow deletion into a wide one.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequest, Request};
+use serde_json::{Map, Value};
+
+use super::Admin;
+use super::errors::Refusal;
+use super::names::Sent;
+
+/// The request has no body, or one that says nothing: clients send `null`, `""` or `{}` in place of none.
+pub(super) struct NoBody;
+
+impl FromRequest<Arc<Admin>> for NoBody {
+    type Rejection = Refusal;
+
+    async fn from_request(request: Request, admin: &Arc<Admin>) -> Result<Self, Refusal> {
+        let Sent(body) = Sent::from_request(request, admin).await?;
+        let is_blank = |json: Value| json.is_null() || json == "" || json == Value::Object(Map::new());
+        match body.trim_ascii().is_empty() || serde_json::from_slice(&body).is_ok_and(is_blank) {
+            true => Ok(Self),
+            false => Err(Refusal::bad_request("this call takes no body; its options are query parameters")),
+        }
+    }
+}
