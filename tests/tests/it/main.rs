@@ -26,6 +26,7 @@ mod journey;
 mod last_good;
 mod later;
 mod ledgers;
+mod limits;
 mod listing;
 mod logs;
 mod many;
