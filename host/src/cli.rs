@@ -202,7 +202,9 @@ impl Global {
 
     fn admin(&self) -> anyhow::Result<Admin> {
         let url = given(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| URL.to_owned());
-        Ok(Admin::new(&url, given(self.token.as_ref(), "WEIR_TOKEN")?)?)
+        // `$(cat FILE)` keeps the file's byte order mark and carriage return.
+        let trimmed = |token: String| token.trim_start_matches('\u{feff}').trim().to_owned();
+        Ok(Admin::new(&url, given(self.token.as_ref(), "WEIR_TOKEN")?.map(trimmed))?)
     }
 
     async fn client(&self) -> anyhow::Result<Client> {

@@ -69,15 +69,18 @@ impl Token {
             return Ok(Found::NotNeeded);
         }
         let file = if configured { listen.token_file.clone() } else { data.join(FILE) };
-        match std::fs::read_to_string(&file) {
-            Ok(text) if !text.trim().is_empty() => {
-                Ok(Found::There(Self { secret: text.trim().to_owned(), made: None }))
+        match weir_text::read(&file) {
+            Ok(text) => {
+                let reason = match text.trim() {
+                    "" => "it is empty",
+                    secret if secret.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {
+                        return Ok(Found::There(Self { secret: secret.to_owned(), made: None }));
+                    }
+                    _ => "it holds several lines, or a character that is not ASCII; no client could send it",
+                };
+                let source = std::io::Error::new(std::io::ErrorKind::InvalidData, reason);
+                Err(TokenError { file, what: "used", source })
             }
-            Ok(_) => Err(TokenError {
-                file,
-                what: "used",
-                source: std::io::Error::new(std::io::ErrorKind::InvalidData, "it is empty"),
-            }),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && !configured => {
                 Ok(Found::Missing(file))
             }
@@ -167,7 +170,12 @@ mod tests {
         std::fs::write(&file, "\n").unwrap();
         let error = Token::obtain(&listen("", &file), data.path(), true).unwrap_err().to_string();
         assert!(error.contains("it is empty"), "{error}");
-        std::fs::write(&file, "abc\n").unwrap();
-        assert!(Token::obtain(&listen("", &file), data.path(), true).unwrap().unwrap().matches("abc"));
+        for saved in [&b"abc\n"[..], b"\xef\xbb\xbf\r\nabc\r\n\r\n", b"\xff\xfea\0b\0c\0\r\0\n\0"] {
+            std::fs::write(&file, saved).unwrap();
+            assert!(Token::obtain(&listen("", &file), data.path(), true).unwrap().unwrap().matches("abc"));
+        }
+        std::fs::write(&file, "# the token\nabc\n").unwrap();
+        let error = Token::obtain(&listen("", &file), data.path(), true).unwrap_err().to_string();
+        assert!(error.contains("several lines") && !error.contains("abc"), "{error}");
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Sent(pub(super) Bytes);
 
 /// A body of JSON, whatever its content type: `pulsar-admin` has several for the same.
 pub(super) fn from_json<T: DeserializeOwned>(body: &[u8], expected: &str) -> Result<T, Refusal> {
-    serde_json::from_slice(body)
+    weir_text::json::from_slice(body)
         .map_err(|error| Refusal::bad_request(format!("the body is not {expected}: {error}")))
 }
 

@@ -1,12 +1,14 @@
 //! `weir extension`.
 
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use clap::Subcommand;
 use serde_json::Value;
 use weir_client::admin::model;
 use weir_extension::Inspection;
+use weir_text::json::from_slice;
 
 use super::candidate::Replay;
 use super::output::{self, Table, printable};
@@ -188,13 +190,14 @@ impl Extension {
 
 /// A configuration in JSON, or a file that holds one.
 pub(super) fn read_config(given: &str) -> anyhow::Result<Value> {
-    if given.trim_start().starts_with(['{', '[', '"']) {
-        return serde_json::from_str(given).context("the configuration is not JSON");
+    if given.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[', '"']) {
+        return from_slice(given.as_bytes()).context("the configuration is not JSON");
     }
-    match std::fs::read(given) {
-        Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{given} is not JSON")),
+    match weir_text::read(Path::new(given)) {
+        Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{given} is not JSON")),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(anyhow!("{given} cannot be read: {error}")),
         // `5`, `true`: an extension may take anything.
-        Err(error) => serde_json::from_str(given).map_err(|_no_json| {
+        Err(error) => from_slice(given.as_bytes()).map_err(|_no_json| {
             anyhow!(
                 "{given:?} is neither JSON, as in '{{\"minutes\": 30}}', nor a file that can be read: {error}"
             )

@@ -8,8 +8,8 @@ use std::pin::Pin;
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::Deserialize;
-use serde_json::Value;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use weir_client::{OutgoingMessage, Producer, ProducerOptions, Receipt};
 
@@ -17,7 +17,7 @@ use super::{Global, arguments, output, pairs, watched};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  echo hello | weir produce greetings -p lang=en\n  echo '{\"payload\": \"a lamp\", \"properties\": {\"priority\": \"9\"}}' | weir produce orders --json\n  weir produce lines --file README.md\n\nWith --json each line is an object: {\"payload\": …, \"properties\": {…}, \"key\": \"…\"}; a payload that is not\ntext is sent as JSON. Properties and key of a line win over those given here."
+    after_help = "Example:\n  echo hello | weir produce greetings -p lang=en\n  echo '{\"payload\": \"a lamp\", \"properties\": {\"priority\": \"9\"}}' | weir produce orders --json\n  weir produce lines --file README.md\n\nWith --json each line is an object: {\"payload\": …, \"properties\": {…}, \"key\": \"…\"}; a payload that is not\ntext is sent as JSON. Properties and key of a line win over those given here. Blank lines are skipped;\nwithout --json each one is an empty message."
 )]
 pub(super) struct Produce {
     /// The topic: name, or persistent://tenant/namespace/name.
@@ -47,14 +47,20 @@ const MOST_READ_AHEAD: usize = 100;
 type Answer = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
 /// A line with `--json`.
-#[derive(Debug, Default, Deserialize, PartialEq)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
-    #[serde(default)]
-    payload: Value,
+    /// As it was written, so that numbers keep their digits.
+    #[serde(default, deserialize_with = "present")]
+    payload: Option<Box<RawValue>>,
     #[serde(default)]
     properties: BTreeMap<String, String>,
     key: Option<String>,
+}
+
+/// Reads `null` as a payload too.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(deserializer).map(Some)
 }
 
 impl Produce {
@@ -119,7 +125,10 @@ impl Produce {
                 line = lines.recv(), if !ended && !full => match line {
                     None => ended = true,
                     Some((number, line)) => {
-                        let line = line.with_context(|| format!("line {number} cannot be read"))?;
+                        let line = line.context("the input cannot be read")?;
+                        if self.json && line.trim().is_empty() {
+                            continue;
+                        }
                         let message = self.message(&line).with_context(|| format!("line {number}"))?;
                         let receipt = producer.enqueue(message).await?;
                         answers.push_back(Box::pin(answered(number, receipt)));
@@ -146,7 +155,7 @@ impl Produce {
         };
         let (sender, lines) = mpsc::channel(MOST_READ_AHEAD);
         tokio::task::spawn_blocking(move || {
-            for line in (1..).zip(input.lines()) {
+            for line in (1..).zip(weir_text::Lines::new(input)) {
                 // Nobody wants more lines once one has failed.
                 if sender.blocking_send(line).is_err() {
                     return;
@@ -160,19 +169,26 @@ impl Produce {
         let mut properties = self.properties.clone();
         let mut key = self.key.clone();
         let payload = if self.json {
+            let not_a_message = |reason: &str| {
+                let expected = r#"expected {"payload": …, "properties": {…}, "key": "…"} on each line"#;
+                anyhow!("it is not a message in JSON ({reason}); {expected}")
+            };
+            // serde would take the items of an array for the fields.
+            if line.trim_start().starts_with('[') {
+                return Err(not_a_message("it is an array"));
+            }
             let read: Line = serde_json::from_str(line).map_err(|error| {
                 // The line of the input has been told: this one is always the first.
-                let reason = error.to_string().replace(" at line 1 column ", ", at character ");
-                let expected = r#"expected {"payload": …, "properties": {…}, "key": "…"}"#;
-                anyhow!("it is not a message in JSON ({reason}); {expected}")
+                not_a_message(&error.to_string().replace(" at line 1 column ", ", at character "))
             })?;
             properties.extend(read.properties);
             key = read.key.or(key);
-            match read.payload {
-                Value::Null if !line.contains("payload") => bail!("it has no payload"),
-                Value::String(text) => text.into_bytes(),
-                other => other.to_string().into_bytes(),
-            }
+            let payload = read.payload.context("it has no payload")?;
+            let payload = match payload.get() {
+                text if text.starts_with('"') => serde_json::from_str(text).context("its payload is not text")?,
+                other => weir_text::json::compact(other),
+            };
+            payload.into_bytes()
         } else {
             line.as_bytes().to_vec()
         };

@@ -4,10 +4,12 @@
 //! Upper bounds keep out what nobody means (a pause of a thousand years, a million threads), not what is
 //! merely much.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::time::Duration;
 
+use axum::http::Uri;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use weir_extension::{Extensions, MAX_CONFIG_BYTES};
@@ -42,6 +44,7 @@ pub(super) struct Problem {
 pub(super) fn problems(config: &Config) -> Vec<Problem> {
     let mut found = Findings::default();
     listen(&config.listen, config.is_gateway(), &mut found);
+    paths(config, &mut found);
     folders(config, &mut found);
 
     let storage = &config.storage;
@@ -253,7 +256,7 @@ fn listen(listen: &Listen, is_gateway: bool, found: &mut Findings) {
     });
     for (key, address) in served {
         found.require(key, host_and_port(address).is_some(), || {
-            format!("is {address:?}, expected host:port, as in \"127.0.0.1:6650\"")
+            format!("is {address:?}, expected host:port without a scheme, as in \"127.0.0.1:6650\"")
         });
     }
     for (i, (key, address)) in addresses.iter().enumerate() {
@@ -270,6 +273,14 @@ fn listen(listen: &Listen, is_gateway: bool, found: &mut Findings) {
     found.require("listen.rocketmq-broker", !(1..=2).contains(&port), || {
         format!("has the port {port}, expected one above 2: the port less two is listened on, too")
     });
+    if let Some((host, port @ 3..)) = host_and_port(broker).filter(|_| !is_gateway) {
+        for (key, address) in addresses {
+            let is_taken = host_and_port(address).is_some_and(|own| meet(own, (host, port - 2)));
+            found.require(key, !is_taken, || {
+                format!("is {address:?}, which listen.rocketmq-broker takes already: it also listens two ports lower")
+            });
+        }
+    }
     found.require("listen.advertised", listen.advertised.is_empty() || is_host(&listen.advertised), || {
         format!("is {:?}, expected host or host:port without a scheme", listen.advertised)
     });
@@ -284,8 +295,18 @@ fn listen(listen: &Listen, is_gateway: bool, found: &mut Findings) {
 }
 
 fn host_and_port(address: &str) -> Option<(&str, u16)> {
-    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
-    Some((host, port.parse().ok()?))
+    let (host, port) = address.rsplit_once(':')?;
+    let without_zone = host.split_once('%').map_or(host, |(ip, _)| ip);
+    let is_ip = address.parse::<SocketAddr>().is_ok() || without_zone.parse::<Ipv6Addr>().is_ok();
+    (is_ip || is_host_name(host)).then_some((host, port.parse().ok()?))
+}
+
+/// A name or an IPv4 address. Resolvers also accept short forms of the latter, such as `127.1`.
+fn is_host_name(host: &str) -> bool {
+    if host.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
+        return host.split('.').count() <= 4 && host.split('.').all(|part| part.parse::<u8>().is_ok());
+    }
+    host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
 }
 
 /// Whether two listeners cannot both be had. Port 0 is a free one.
@@ -304,16 +325,41 @@ fn meet((one, port): (&str, u16), (other, same): (&str, u16)) -> bool {
 
 /// `host`, `host:port`, an IPv6 address with or without brackets.
 fn is_host(text: &str) -> bool {
-    let named = |host: &str| {
-        !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
-    };
     let bracketed = |host: &str| {
         let inside = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         inside.is_some_and(|inside| inside.parse::<Ipv6Addr>().is_ok())
     };
     let with_port =
-        host_and_port(text).is_some_and(|(host, port)| port != 0 && (named(host) || bracketed(host)));
-    with_port || named(text) || bracketed(text) || text.parse::<Ipv6Addr>().is_ok()
+        host_and_port(text).is_some_and(|(host, port)| port != 0 && (is_host_name(host) || bracketed(host)));
+    with_port || is_host_name(text) || bracketed(text) || text.parse::<Ipv6Addr>().is_ok()
+}
+
+/// Refuses paths that would be taken literally although something else was meant.
+///
+/// `~` is not expanded: it has always named a directory, and expanding it would hide the data stored there.
+fn paths(config: &Config, found: &mut Findings) {
+    let objects = config.offload.to.strip_prefix("file://").unwrap_or(&config.offload.to);
+    let objects = if objects.contains("://") { "" } else { objects };
+    for (key, path) in [
+        ("listen.token-file", config.listen.token_file.as_path()),
+        ("storage.data", &config.storage.data),
+        ("offload.to", Path::new(objects)),
+        ("offload.credentials-file", &config.offload.credentials_file),
+        ("gateway.registrations", &config.gateway.registrations),
+        ("plugins.folder", &config.plugins.folder),
+    ] {
+        let path = path.to_string_lossy();
+        let reason = if path.starts_with(['~', '$', '%']) {
+            "weir expands neither ~ nor variables; write the full path, or put ./ in front for a directory of that name"
+        } else if path.contains("://") {
+            "expected a local path, not a URL"
+        } else if path.contains(char::is_control) {
+            "it holds a control character, such as a line end or a backslash escape"
+        } else {
+            continue;
+        };
+        found.add(key, format!("is {path:?}: {reason}"));
+    }
 }
 
 fn folders(config: &Config, found: &mut Findings) {
@@ -347,7 +393,11 @@ fn offload(offload: &Offload, found: &mut Findings) {
     {
         found.add("offload.to", format!("is {:?}: {}", error.to, error.reason));
     }
-    let is_url = |text: &str| text.starts_with("http://") || text.starts_with("https://");
+    let is_url = |text: &str| {
+        let Ok(url) = text.parse::<Uri>() else { return false };
+        let server = url.authority().and_then(|authority| authority.as_str().rsplit('@').next());
+        matches!(url.scheme_str(), Some("http" | "https")) && server.is_some_and(is_host)
+    };
     found.require("offload.endpoint", offload.endpoint.is_empty() || is_url(&offload.endpoint), || {
         format!("is {:?}, expected http://host:port or https://host:port", offload.endpoint)
     });

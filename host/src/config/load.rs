@@ -95,7 +95,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     let mut places = Places::default();
     let mut table = Table::new();
     if let Some(file) = &sources.file {
-        let text = std::fs::read_to_string(file)
+        let text = weir_text::read(file)
             .map_err(|source| ConfigError::Unreadable { file: file.clone(), source })?;
         let place = file.display().to_string();
         let (read, lines) = toml_of(&text).map_err(|errors| {

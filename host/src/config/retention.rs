@@ -1,10 +1,24 @@
 //! How much is kept, or how long: a size or a time, or `"unlimited"`.
 
+use std::fmt::Display;
+
+use serde::Deserializer;
+
 const UNLIMITED: &str = "unlimited";
+
+/// Reads `"unlimited"` as `None`, and anything else with `parse`.
+fn limit<'de, D: Deserializer<'de>, T, E: Display>(
+    deserializer: D,
+    parse: fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, D::Error> {
+    let text = weir_units::quantity(deserializer)?;
+    let limit = (!text.trim().eq_ignore_ascii_case(UNLIMITED)).then(|| parse(&text)).transpose();
+    limit.map_err(|error| serde::de::Error::custom(format!("{error}, or \"{UNLIMITED}\"")))
+}
 
 /// `#[serde(with = "size")]`: `"10GiB"` or `"unlimited"`, which is `None`.
 pub(crate) mod size {
-    use serde::{Deserialize, Deserializer, Serializer};
+    use serde::{Deserializer, Serializer};
 
     use weir_units::ByteSize;
 
@@ -23,9 +37,7 @@ pub(crate) mod size {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<ByteSize>, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let size = (text != UNLIMITED).then(|| text.parse()).transpose();
-        size.map_err(|error: String| serde::de::Error::custom(format!("{error}, or \"{UNLIMITED}\"")))
+        super::limit(deserializer, str::parse)
     }
 }
 
@@ -33,7 +45,7 @@ pub(crate) mod size {
 pub(crate) mod time {
     use std::time::Duration;
 
-    use serde::{Deserialize, Deserializer, Serializer};
+    use serde::{Deserializer, Serializer};
 
     use super::UNLIMITED;
 
@@ -50,12 +62,6 @@ pub(crate) mod time {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<Duration>, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let time = (text != UNLIMITED).then(|| humantime::parse_duration(&text)).transpose();
-        time.map_err(|error| {
-            serde::de::Error::custom(format!(
-                "{text:?} is not a duration ({error}); expected a number and a unit, as in \"7days\", or \"{UNLIMITED}\""
-            ))
-        })
+        super::limit(deserializer, weir_units::duration::parse)
     }
 }

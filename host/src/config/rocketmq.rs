@@ -82,7 +82,7 @@ impl Serialize for DelayLevels {
 impl<'de> Deserialize<'de> for DelayLevels {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let levels = text.split_whitespace().map(humantime::parse_duration).collect::<Result<_, _>>();
+        let levels = text.split_whitespace().map(weir_units::duration::parse).collect::<Result<_, _>>();
         levels.map(Self).map_err(|error| {
             serde::de::Error::custom(format!(
                 "{text:?} are no durations ({error}); expected some with blanks between them, as in \"1s 5s 1m\""

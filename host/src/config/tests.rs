@@ -149,9 +149,9 @@ const REFUSED: &[(&str, &str)] = &[
     ("storage.min-ledger-age=5h", "is 5h, expected at most storage.max-ledger-age, which is 4h"),
     (
         "storage.retention-size=-1",
-        "\"-1\" is not a size; expected a whole number and a unit, as in \"64MiB\", or \"unlimited\"",
+        "\"-1\" is not a size; expected a number and a unit, as in \"64MiB\", or \"unlimited\"",
     ),
-    ("storage.retention-time=-1", "expected a number and a unit, as in \"7days\", or \"unlimited\""),
+    ("storage.retention-time=-1", "expected a number and a unit, as in \"50ms\" or \"7days\", or \"unlimited\""),
     (
         "storage.retention-time=1h",
         "storage.retention-time keeps nothing as long as storage.retention-size is 0",
@@ -163,7 +163,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("offload.to=s3:/bucket", "expected scheme://bucket/folder"),
     ("offload.endpoint=localhost:7070", "expected http://host:port or https://host:port"),
     ("offload.region=eu west", "offload.region is \"eu west\", expected a region"),
-    ("offload.threshold-size=-1", "\"-1\" is not a size; expected a whole number and a unit"),
+    ("offload.threshold-size=-1", "\"-1\" is not a size; expected a number and a unit"),
     ("offload.threshold-time=soon", "\"soon\" is not a duration"),
     ("offload.deletion-lag=1000years", "offload.deletion-lag is 1000years, expected at most 1year"),
     ("offload.read-first=tape", "expected `disk` or `objects`"),
@@ -201,7 +201,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("plugins.poll=0s", "plugins.poll is 0s, expected at least 10ms"),
     ("plugins.native-sha256=['abc']", "holds \"abc\", expected 64 hex digits"),
     ("plugins.max-native-libraries=1000000", "expected at most 100000"),
-    ("plugins.max-artifact-size=1TiB", "is not a size"),
+    ("plugins.max-artifact-size=1TiB", "is 1TiB, expected at most 1GiB"),
     ("plugins.max-artifact-size=100G", "plugins.max-artifact-size is 100GiB, expected at most 1GiB"),
     ("plugins.keep-versions=1000000", "expected at most 1000"),
     ("plugins.trial-messages=10000000000", "expected at most 1000000000"),
@@ -221,7 +221,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("listing.memory-timeout=0s", "expected at least 1ms"),
     ("listing.memory-queue=10000000", "expected at most 1000000"),
     ("listing.watch-renewal=0s", "listing.watch-renewal is 0s, expected at least 10ms"),
-    ("listing.watch-memory=1TiB", "is not a size"),
+    ("listing.watch-memory=2TB", "is 2TiB, expected at most 1TiB"),
     ("listing.rules=[{ properties = {} }]", "listing.rules[0] has no properties"),
     (
         "listing.rules=[{ client-version = 'Pulsar-CPP*', properties = { a = '1' } }]",
@@ -291,6 +291,68 @@ fn every_key_refuses_something_or_says_why_not() {
             let any = ANY_VALUE.iter().any(|(name, _)| *name == key);
             assert!(tried ^ any, "{key} has neither a check nor a reason why it has none");
         }
+    }
+}
+
+#[test]
+fn every_duration_refuses_a_bare_capital_m() {
+    let defaults = toml::Table::try_from(Config::default()).unwrap();
+    let mut keys = vec!["extensions.\"demo.A\".deadline".to_owned()];
+    for (section, table) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
+        keys.extend(table.keys().map(|key| format!("{section}.{key}")));
+    }
+    let error = |key: &str, value: &str| with_text("", &[], &[&format!("{key}={value}")]).err();
+    keys.retain(|key| error(key, "soon").is_some_and(|error| error.contains("is not a duration")));
+    assert!(keys.len() >= 20, "{keys:?}");
+    for key in keys {
+        refused("", &[&format!("{key}=10M")], &["\"10M\" is ambiguous", "write min or months"]);
+    }
+}
+
+#[test]
+fn a_number_without_quotes_is_bytes_or_lacks_its_unit() {
+    let text = "[storage]\nretention-size = 4096\nretention-time = 'Unlimited'\nmin-ledger-age = 0";
+    let storage = with_text(text, &[], &[]).unwrap().storage;
+    assert_eq!((storage.retention_size, storage.retention_time), (Some(super::ByteSize(4096)), None));
+    assert!(storage.min_ledger_age.is_zero());
+    refused("[limits]\nkeep-alive = 30", &[], &["\"30\" is not a duration", "a number and a unit"]);
+}
+
+#[test]
+fn a_path_that_a_shell_would_expand_is_refused() {
+    for key in [
+        "listen.token-file",
+        "storage.data",
+        "offload.to",
+        "offload.credentials-file",
+        "gateway.registrations",
+        "plugins.folder",
+    ] {
+        for path in ["~", "~/weir", "~me/weir", "$HOME/weir", "${HOME}/weir", "%APPDATA%/weir"] {
+            refused("", &[&format!("{key}={path}")], &[key, "expands neither ~ nor variables"]);
+        }
+    }
+    refused("", &["offload.to=file://~/objects"], &["expands neither ~ nor variables"]);
+    refused("", &["storage.data=s3://bucket/data"], &["expected a local path"]);
+    refused("[storage]\ndata = \"weir\\new\"", &[], &["holds a control character"]);
+    assert_eq!(with_text("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(), Some("./~/weir"));
+}
+
+#[test]
+fn an_address_that_cannot_be_used_is_refused() {
+    for good in ["localhost:1", "weir_1.example:1", "0:1", "127.1:1", "[::1]:1", "::1:1", "fe80::1%eth0:1"] {
+        with_text("", &[], &[&format!("listen.pulsar={good}")]).unwrap();
+    }
+    for bad in ["pulsar://127.0.0.1:1", "*:1", ":1", "a b:1", "a:1,b:2", "a:1;b:2", "127.0.0.256:1", "[::1:1", "a:1/"] {
+        refused("", &[&format!("listen.pulsar={bad}")], &["expected host:port without a scheme"]);
+        refused("", &[&format!("gateway.rocketmq-name-servers=['{bad}']")], &["expected host:port"]);
+    }
+    refused("", &["listen.admin=127.0.0.1:10909"], &["also listens two ports lower"]);
+    for good in ["http://127.0.0.1:9000/account", "https://minio.example", "http://[::1]:9000"] {
+        with_text("", &[], &[&format!("offload.endpoint={good}")]).unwrap();
+    }
+    for bad in ["http://", "http://a b", "http://minio:port", "http://minio:99999", "s3://minio"] {
+        refused("", &[&format!("offload.endpoint={bad}")], &["expected http://host:port"]);
     }
 }
 
@@ -480,7 +542,7 @@ fn sizes_are_shown_in_the_largest_whole_unit() {
     {
         assert_eq!(text.parse::<super::ByteSize>().unwrap().to_string(), shown);
     }
-    for bad in ["", "1.5G", "10X", "-1", "99999999999G"] {
+    for bad in ["", "1,5G", "10X", "-1", "99999999999G"] {
         assert!(bad.parse::<super::ByteSize>().is_err(), "{bad}");
     }
 }

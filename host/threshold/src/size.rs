@@ -1,4 +1,6 @@
-//! Sizes as `pulsar-admin` takes them: bytes, or a whole number and a unit of 1024 in either letter case.
+//! Sizes of offload thresholds: as in the configuration, with the limits and the messages of `pulsar-admin`.
+
+use weir_units::ByteSize;
 
 /// The most bytes that any answer or request of Pulsar's can name: it counts them in signed 64 bits.
 pub const MAX_SIZE: u64 = i64::MAX as u64;
@@ -22,30 +24,23 @@ pub enum SizeError {
     Negative(String),
 }
 
-/// Bytes of a text: `4096`, `100K`, `10m`, `16G`, `2T`.
+/// Bytes of a text: `4096`, `100K`, `10m`, `1.5G`, `2TiB`.
 ///
 /// # Errors
-/// When it is empty, negative, not a whole number with at most one letter of a unit, or above [`MAX_SIZE`].
+/// When it is empty, negative, not a size, or above [`MAX_SIZE`].
 ///
 /// Source: Pulsar `ByteUnitUtil.validateSizeString`; negative and overflowing sizes, which it takes, are refused.
 pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     if text.is_empty() {
         return Err(SizeError::Empty);
     }
-    if text.starts_with('-') && parse_size(&text[1..]).is_ok() {
-        return Err(SizeError::Negative(text.to_owned()));
+    let magnitude = text.strip_prefix('-');
+    match magnitude.unwrap_or(text).parse() {
+        Ok(ByteSize(0..=MAX_SIZE)) if magnitude.is_some() => Err(SizeError::Negative(text.to_owned())),
+        Ok(ByteSize(bytes @ 0..=MAX_SIZE)) => Ok(bytes),
+        Ok(_) | Err(weir_units::SizeError::TooLarge(_)) => Err(SizeError::TooLarge(text.to_owned())),
+        Err(weir_units::SizeError::Invalid(_)) => Err(SizeError::Invalid(text.to_owned())),
     }
-    let unit = UNITS.iter().find(|(letter, _)| text.ends_with([*letter, letter.to_ascii_uppercase()]));
-    let (number, unit) = match unit {
-        Some((_, unit)) => (&text[..text.len() - 1], *unit),
-        None => (text, 1),
-    };
-    if number.is_empty() || !number.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(SizeError::Invalid(text.to_owned()));
-    }
-    // Only digits: what cannot be parsed is too large.
-    let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
-    bytes.filter(|bytes| *bytes <= MAX_SIZE).ok_or_else(|| SizeError::TooLarge(text.to_owned()))
 }
 
 /// Bytes of a policy's text: as [`parse_size`], and `-1` (any negative number) for *off*, which is `None`.
@@ -102,6 +97,8 @@ mod tests {
         check("100g", 107_374_182_400);
         check("100T", 109_951_162_777_600);
         check("2t", 2 << 40);
+        check("1.5G", 3 << 29);
+        check("1 KB", 1024);
     }
 
     #[test]
@@ -122,7 +119,7 @@ mod tests {
     fn what_is_no_size_is_refused_with_what_would_be() {
         refused("", "byte string cannot be empty");
         for text in
-            ["K", "1Z", "10X", "1.5K", "1.5G", " 1", "1 K", "1KB", "+1", "-", "-K", "1e3", "ß", "1ß", "K1"]
+            ["K", "1Z", "10X", "1.5", "1,5G", "--1", "+1", "-", "-K", "1e3", "ß", "1ß", "K1"]
         {
             refused(text, &format!("Invalid size '{text}'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"));
             assert!(parse_policy(text).is_err(), "{text}");

@@ -185,7 +185,7 @@ fn a_size_is_read_as_pulsar_admin_reads_it() {
     let weir = home().start();
     publish(&weir, TOPIC, 0..25);
     for (size, reason) in [
-        ("1.5G", "Invalid size '1.5G'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"),
+        ("1,5G", "Invalid size '1,5G'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"),
         ("10X", "Invalid size '10X'. Valid formats"),
         ("", "byte string cannot be empty"),
         ("99999999999999999999G", "The largest is 9223372036854775807 bytes"),

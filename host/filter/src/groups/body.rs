@@ -61,9 +61,9 @@ pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyErr
     if body.starts_with(b"\0asm") {
         return Ok(body.clone());
     }
-    let text = std::str::from_utf8(body)
-        .map_err(|_where_does_not_matter| unknown("it is neither a component nor text".to_owned()))?
-        .trim();
+    let text = weir_text::decode(body)
+        .map_err(|error| unknown(format!("it is neither a component nor text: {error}")))?;
+    let text = text.trim();
     if text.is_empty() || text.starts_with(SQL92) || Reference::is_one(text.as_bytes()) {
         return Ok(reference(body, class));
     }
@@ -90,7 +90,8 @@ pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyErr
 /// What a body stands for where no artifact is taken: what it refers to, or else what is installed under the
 /// class's name.
 pub(super) fn reference(body: &Bytes, class: &ClassName) -> Bytes {
-    let text = std::str::from_utf8(body).unwrap_or_default().trim();
+    let text = weir_text::decode(body).unwrap_or_default();
+    let text = text.trim();
     if let Some(expression) = text.strip_prefix(SQL92) {
         let class = ClassName::new("weir.Sql92").expect("it is a good class name");
         let config = Some(json!({ "expression": expression.trim() }));
@@ -151,7 +152,7 @@ mod tests {
             b"n > 5",
             "this is no filter: it begins with neither sql92: nor weir:class=, and is not base64",
         );
-        check_refused(b"\xff\xfe", "this is no filter: it is neither a component nor text");
+        check_refused(b"\xff\xfd", "this is no filter: it is neither a component nor text");
     }
 
     #[test]
