@@ -42,7 +42,7 @@ run: build samples ## build weir and the samples, start it on its embedded store
 # --- checks, the quick ones first -------------------------------------------------------------------
 
 .PHONY: test
-test: fmt deny clippy doc guests python java rocketmq go s3 azure pulsar-clients pulsar-broker build-for-tests ## install what the tests need, run every check and every test
+test: fmt deny clippy doc guests python java rocketmq go s3 azure promtool pulsar-clients pulsar-broker build-for-tests ## install what the tests need, run every check and every test
 	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: fmt
@@ -135,6 +135,12 @@ azure: $(TOOLS)/azurite/.ready ## Azure's emulator, for tests of offload
 $(TOOLS)/azurite/.ready:
 	npm install --prefix $(@D) --no-fund --no-audit --loglevel=error azurite@$(AZURITE_VERSION)
 	touch $@
+
+.PHONY: promtool
+promtool: $(TOOLS)/bin/promtool ## Prometheus' checker, for tests of /metrics
+
+$(TOOLS)/bin/promtool:
+	tests/promtool/install $(abspath $@)
 
 # Stock Pulsar clients, each built once into a small program that tests drive: the newest Java client and an old
 # one, Go, and the Rust crate, which has a lock file of its own. The Python one is there already. And `pulsar-admin`.

@@ -11,6 +11,7 @@ mod config;
 mod consume;
 mod extension;
 mod filter;
+mod logging;
 mod message;
 mod object;
 mod offload;

@@ -19,7 +19,8 @@ def main():
     arguments = argparse.ArgumentParser()
     arguments.add_argument("url")
     url = arguments.parse_args().url
-    with urllib.request.urlopen(url, timeout=20) as answer:
+    request = urllib.request.Request(url, headers={"Accept": "application/openmetrics-text"})
+    with urllib.request.urlopen(request, timeout=20) as answer:
         kind = answer.headers["Content-Type"]
         text = answer.read().decode()
     assert kind.startswith("application/openmetrics-text; version=1.0.0"), kind

@@ -15,6 +15,7 @@ use weir_extension::Registered;
 use weir_filter::{Diff, Shadows};
 
 use super::api::{Api, get, post};
+use super::metrics::Label;
 use super::errors::Refusal;
 use super::extensions::{Force, blocking};
 use super::names::{Class, Params};
@@ -56,15 +57,15 @@ async fn promote(
 /// One candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfCandidate {
-    class: String,
-    version: String,
+    class: Label,
+    version: Label,
 }
 
 /// What became of messages that a candidate might have judged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
-    class: String,
-    version: String,
+    class: Label,
+    version: Label,
     outcome: &'static str,
 }
 
@@ -75,7 +76,7 @@ pub(super) fn metrics(shadows: &Shadows, registry: &mut Registry) {
     for Diff { class, candidate, state, messages: both, agreements, skipped, unreached, .. } in
         shadows.diffs()
     {
-        let (class, version) = (class.to_string(), candidate.version);
+        let (class, version) = (Label::new(class), Label::new(candidate.version));
         let of = OfCandidate { class: class.clone(), version: version.clone() };
         judging.get_or_create(&of).set(i64::from(state == "judging"));
         for (outcome, count) in [

@@ -1,8 +1,10 @@
-//! `/metrics`, in Prometheus' text form (OpenMetrics 1.0).
+//! `/metrics`, in the format that the scraper accepts.
 //!
 //! Everything is read at the moment of the scrape, from counters that others keep. No series names a topic or
 //! a subscription, whose number would grow with use, but for those of filters that Pulsar has: of a bounded number. Classes
 //! are registered by people, and few.
+
+mod format;
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -10,7 +12,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::counter::Counter;
@@ -27,39 +29,39 @@ use weir_extension::{
 
 use super::errors::Refusal;
 use super::{MAX_FOLLOWERS, Shared, candidate};
-
-const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+use format::Format;
+pub(super) use format::Label;
 
 /// One version of an extension.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfVersion {
-    class: String,
-    version: String,
+    class: Label,
+    version: Label,
 }
 
 /// A version, and the form that it came in.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfForm {
-    class: String,
-    version: String,
+    class: Label,
+    version: Label,
     form: &'static str,
 }
 
 /// What one version said, or how it broke.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
-    class: String,
-    version: String,
-    outcome: String,
+    class: Label,
+    version: Label,
+    outcome: Label,
 }
 
 /// A subscription, as Pulsar's series name one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfSubscription {
-    cluster: String,
-    namespace: String,
-    topic: String,
-    subscription: String,
+    cluster: Label,
+    namespace: Label,
+    topic: Label,
+    subscription: Label,
 }
 
 /// So many filtered subscriptions have series of their own: four each.
@@ -68,7 +70,7 @@ const MAX_FILTERED: usize = 1000;
 /// What became of the log lines of a class, whichever version wrote them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfLines {
-    class: String,
+    class: Label,
     outcome: &'static str,
 }
 
@@ -76,7 +78,8 @@ struct OfLines {
 type Seconds = Counter<f64, AtomicU64>;
 
 /// Reads everything that is counted, at this moment.
-pub(super) async fn show(State(admin): Shared) -> Response {
+pub(super) async fn show(State(admin): Shared, headers: HeaderMap) -> Response {
+    let format = Format::negotiate(&headers);
     // Locks are taken in turn, one of which is held across the disk while a failed store is opened again.
     let text = tokio::task::spawn_blocking(move || {
         let mut registry = Registry::default();
@@ -90,12 +93,11 @@ pub(super) async fn show(State(admin): Shared) -> Response {
         let followers = MAX_FOLLOWERS - admin.followers.available_permits();
         let help = "Connections that follow the log lines of an extension";
         registry.register("weir_log_followers", help, gauge(followers as u64));
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &registry).map(|()| text)
+        format.encode(&registry)
     });
     let failed = |reason: String| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response();
     match text.await {
-        Ok(Ok(text)) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
+        Ok(Ok(text)) => ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response(),
         Ok(Err(error)) => failed(format!("metrics cannot be written: {error}")),
         Err(error) => failed(format!("metrics were given up: {error}")),
     }
@@ -168,10 +170,10 @@ fn filtered(broker: &Broker, registry: &mut Registry) {
         let family = Family::<OfSubscription, Gauge>::default();
         for Filtered { topic, subscription, stats } in &all {
             let labels = OfSubscription {
-                cluster: broker.options().cluster.clone(),
-                namespace: topic.namespace().to_string(),
-                topic: topic.to_string(),
-                subscription: subscription.clone(),
+                cluster: Label::new(&broker.options().cluster),
+                namespace: Label::new(topic.namespace()),
+                topic: Label::new(topic),
+                subscription: Label::new(subscription),
             };
             family.get_or_create(&labels).set(i64::try_from(count(stats)).unwrap_or(i64::MAX));
         }
@@ -231,7 +233,7 @@ fn extensions(extensions: &Extensions, registry: &mut Registry) {
     let lines = Family::<OfLines, Counter>::default();
     for LogFigures { class, logged, dropped } in log_figures() {
         for (outcome, count) in [("logged", logged), ("dropped", dropped)] {
-            lines.get_or_create(&OfLines { class: class.to_string(), outcome }).inc_by(count);
+            lines.get_or_create(&OfLines { class: Label::new(&class), outcome }).inc_by(count);
         }
     }
     own.register("log_lines", "Lines for the log; dropped are those beyond what a class may write", lines);
@@ -277,16 +279,16 @@ struct Versions {
 impl Versions {
     fn add_in_force(&self, extension: &ExtensionInfo) {
         let ExtensionInfo { class, version, form, state, .. } = extension;
-        let of_form = OfForm { class: class.to_string(), version: version.clone(), form: form.as_str() };
+        let of_form = OfForm { class: Label::new(class), version: Label::new(version), form: form.as_str() };
         self.in_force.get_or_create(&of_form).set(i64::from(state.starts_with("in-force")));
     }
 
     fn add(&self, VersionTotals { class, version, counts }: VersionTotals) {
-        let class = class.to_string();
+        let (class, version) = (Label::new(class), Label::new(version));
         let of = |outcome: &str| Outcome {
             class: class.clone(),
             version: version.clone(),
-            outcome: outcome.to_owned(),
+            outcome: Label::new(outcome),
         };
         let Counts { calls, accepted, rejected, rescheduled, broke, answered, broken_calls, .. } = &counts;
         for (outcome, count) in

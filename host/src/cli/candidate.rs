@@ -13,7 +13,6 @@ use weir_client::admin::model::{Contender, Cost, Diff, Difference, Extension, Re
 
 use super::artifact;
 use super::extension::read_config;
-use super::output::printable;
 use super::output::{self, Table};
 use super::{Format, Global, arguments, watched};
 
@@ -53,11 +52,11 @@ pub(super) struct Replay {
 /// What a list of extensions says of the candidate of one.
 pub(super) fn in_a_list(extension: &Extension) -> Option<String> {
     let candidate = extension.other.get("candidate")?;
-    let text = |member: &str| printable(candidate.get(member).and_then(Value::as_str).unwrap_or("?"));
+    let text = |member: &str| candidate.get(member).and_then(Value::as_str).unwrap_or("?");
     let (class, version, state) = (&extension.class, text("version"), text("state"));
     candidate
         .is_object()
-        .then(|| format!("\n{class}: candidate {version} is {state} beside it (weir extension diff {class})"))
+        .then(|| format!("{class}: candidate {version} is {state} beside it (weir extension diff {class})"))
 }
 
 /// Registers a component as the candidate of its class.
@@ -98,9 +97,9 @@ pub(super) async fn diff(global: &Global, class: &str) -> anyhow::Result<()> {
         return output::json(&diff);
     }
     print(&diff);
-    output::line(&format!("\n{}, compared since {}", printable(&diff.state), output::moment(diff.since)));
+    output::paragraph(&format!("{}, compared since {}", diff.state, output::moment(diff.since)));
     if !diff.last.is_empty() {
-        output::line("\nthe last differences:");
+        output::paragraph("the last differences:");
         diff.last.iter().for_each(print_difference);
     }
     Ok(())
@@ -135,7 +134,7 @@ impl Replay {
                 bail!("the replay broke off: {error}");
             }
             if global.output == Format::Json {
-                progress.suspend(|| serde_json::to_string(&line).map(|line| output::line(&line)))?;
+                progress.suspend(|| output::json_line(&line))?;
             } else if let Some(difference) = &line.difference {
                 progress.suspend(|| print_difference(difference));
             }
@@ -148,7 +147,7 @@ impl Replay {
                     print(&diff);
                     let unreadable = line.unreadable.unwrap_or(0);
                     let ended = line.ended.unwrap_or_default();
-                    output::line(&format!("\nended: {ended}; {unreadable} messages could not be opened"));
+                    output::paragraph(&format!("ended: {ended}; {unreadable} messages could not be opened"));
                 }
                 return Ok(());
             }
@@ -170,7 +169,7 @@ fn moment_or_place(from: &str) -> String {
 fn print(diff: &Diff) {
     let Diff { in_force, candidate, in_force_cost, candidate_cost, .. } = diff;
     let mut table = Table::new(&[&diff.class, "in force", "candidate"]);
-    let versions = |of: fn(&Contender) -> &str| [printable(of(in_force)), printable(of(candidate))];
+    let versions = |of: fn(&Contender) -> &str| [of(in_force).to_owned(), of(candidate).to_owned()];
     let costs = |of: fn(&Cost) -> u64| [of(in_force_cost).to_string(), of(candidate_cost).to_string()];
     for (name, [one, other]) in [
         ("version", versions(|version| &version.version)),
@@ -192,8 +191,8 @@ fn print(diff: &Diff) {
     table.row(["not reached".to_owned(), diff.unreached.to_string()]);
     table.print();
     for failure in &diff.failures {
-        let (kind, messages, reason) = (&failure.kind, failure.messages, printable(&failure.last_reason));
-        output::line(&format!("\nthe candidate broke on {messages} ({kind}), the last time: {reason}"));
+        let (kind, messages, reason) = (&failure.kind, failure.messages, &failure.last_reason);
+        output::paragraph(&format!("the candidate broke on {messages} ({kind}), the last time: {reason}"));
     }
 }
 
@@ -202,8 +201,7 @@ fn print_difference(difference: &Difference) {
     let Difference { topic, subscription, id, in_force, candidate, reason, .. } = difference;
     let subscription = subscription.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
     let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let line = format!("{topic}{subscription} {id} {}{reason}", arrow(in_force, candidate));
-    output::line(&printable(&line));
+    output::line(&format!("{topic}{subscription} {id} {}{reason}", arrow(in_force, candidate)));
 }
 
 fn arrow(in_force: &str, candidate: &str) -> String {

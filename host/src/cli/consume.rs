@@ -176,7 +176,7 @@ impl Consume {
                 messages.push(message);
             }
             for message in &messages {
-                print(message, global.output);
+                print(message, global.output)?;
             }
             consumer.acknowledge(&messages).await?;
             left -= messages.len() as u64;
@@ -212,11 +212,11 @@ fn failures_are_told() -> TopicListener {
 }
 
 /// One line a message: its payload, or all of it as JSON.
-fn print(message: &ReceivedMessage, format: Format) {
+fn print(message: &ReceivedMessage, format: Format) -> anyhow::Result<()> {
     let payload = String::from_utf8_lossy(&message.payload);
     match format {
-        Format::Table => output::line(&payload),
-        Format::Json => output::line(
+        Format::Table => output::payload(&payload),
+        Format::Json => output::json_line(
             &json!({
                 "topic": *message.topic,
                 "id": message.id.to_string(),
@@ -224,8 +224,8 @@ fn print(message: &ReceivedMessage, format: Format) {
                 "properties": message.properties.iter().cloned().collect::<BTreeMap<_, _>>(),
                 "key": message.key,
                 "redelivery-count": message.redelivery_count,
-            })
-            .to_string(),
-        ),
+            }),
+        )?,
     }
+    Ok(())
 }

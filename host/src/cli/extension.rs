@@ -11,7 +11,7 @@ use weir_extension::Inspection;
 use weir_text::json::from_slice;
 
 use super::candidate::Replay;
-use super::output::{self, Table, printable};
+use super::output::{self, Table};
 use super::{Format, Global, arguments, artifact, candidate, on_runtime};
 
 #[derive(Debug, Subcommand)]
@@ -235,14 +235,14 @@ async fn list(global: &Global) -> anyhow::Result<()> {
     }
     table.print();
     for model::Extension { class, .. } in extensions.iter().filter(|extension| extension.is_unconfigured()) {
-        output::line(&format!(
-            "\n{class} waits for a configuration: weir extension configure {class} '{{…}}', \
+        output::paragraph(&format!(
+            "{class} waits for a configuration: weir extension configure {class} '{{…}}', \
              or bindings bring one each"
         ));
     }
     for extension in &extensions {
         if let Some(text) = candidate::in_a_list(extension) {
-            output::line(&text);
+            output::paragraph(&text);
         }
     }
     for extension in &extensions {
@@ -251,14 +251,14 @@ async fn list(global: &Global) -> anyhow::Result<()> {
             extension.last_error.as_ref() == Some(&format!("{}: {}", file.path, file.reason))
         };
         if let Some(refusal) = last_refusal(extension).filter(|_| !refused.iter().any(of_file)) {
-            output::line(&format!("\n{}: last refusal: {refusal}", extension.class));
+            output::paragraph(&format!("{}: last refusal: {refusal}", extension.class));
         }
     }
     for model::MissingClass { class, reason, .. } in &missing {
-        output::line(&format!("\nnot registered: {class}: {reason}"));
+        output::paragraph(&format!("not registered: {class}: {reason}"));
     }
     for model::RefusedFile { path, reason, since, .. } in &refused {
-        output::line(&format!("\nnot in force: {path} (since {}): {reason}", output::moment(*since)));
+        output::paragraph(&format!("not in force: {path} (since {}): {reason}", output::moment(*since)));
     }
     Ok(())
 }
@@ -322,12 +322,12 @@ async fn logs(global: &Global, class: &str, follow: bool, n: u64) -> anyhow::Res
     let mut lines = global.admin()?.extension_logs(class, n, follow).await?;
     while let Some(line) = lines.next().await? {
         if global.output == Format::Json {
-            output::line(&serde_json::to_string(&line)?);
+            output::json_line(&line)?;
             continue;
         }
         let model::LogLine { at, level, version, about, text, .. } = line;
-        let (level, version, text) = (level.to_uppercase(), printable(&version), printable(&text));
-        let about = about.map(|about| format!("[{}] ", printable(&about))).unwrap_or_default();
+        let level = level.to_uppercase();
+        let about = about.map(|about| format!("[{about}] ")).unwrap_or_default();
         output::line(&format!("{} {level:5} {version} {about}{text}", output::moment(at)));
     }
     Ok(())

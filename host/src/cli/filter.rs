@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use weir_client::admin::model::{Binding, Filter as FilterOf};
 use weir_extension::TopicName;
+use weir_text::needs_escape;
 
 use super::extension::{done, read_config};
 use super::output::{self, Table};
@@ -216,7 +217,7 @@ pub(super) fn how_to_unbind(binding: &Binding) -> String {
 /// One word of a shell's line, whatever it holds. Control characters, which a terminal obeys and a paste loses, are
 /// written as bash, zsh and POSIX 2024 read them: `$'\033'`.
 fn in_quotes(word: &str) -> String {
-    if !word.contains(char::is_control) {
+    if !word.contains(needs_escape) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
     let mut quoted = String::from("$'");
@@ -224,7 +225,7 @@ fn in_quotes(word: &str) -> String {
         match c {
             '\'' | '\\' => quoted.extend(['\\', c]),
             // Three octal digits each, so that a digit that follows is none of theirs.
-            c if c.is_control() => {
+            c if needs_escape(c) => {
                 c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| quoted.push_str(&format!("\\{byte:03o}")));
             }
             c => quoted.push(c),
@@ -288,7 +289,7 @@ mod tests {
             "late",
             "it's $HOME; `id` \"x\" \\ *",
             "-v",
-            "tab\tline\nbell\u{7}1 \u{1b}[31m it's \\n \u{9b}",
+            "tab\tline\nbell\u{7}1 \u{1b}[31m it's \\n \u{9b} \u{202e}",
             "",
         ] {
             let binding = Binding {
@@ -297,7 +298,7 @@ mod tests {
                 ..Binding::default()
             };
             let command = how_to_unbind(&binding);
-            assert!(!command.contains(char::is_control), "{command:?}");
+            assert!(!command.contains(needs_escape), "{command:?}");
             let topic = "<--topic><persistent://public/default/flights>";
             let subscription = match subscription {
                 "-v" => "<--subscription=-v>".to_owned(),

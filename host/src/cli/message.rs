@@ -4,7 +4,7 @@ use clap::Subcommand;
 use weir_client::admin::model::{Decision, WhyMessage};
 use weir_extension::TopicName;
 
-use super::output::{self, Table, printable};
+use super::output::{self, Table};
 use super::{Format, Global, arguments};
 
 #[derive(Debug, Subcommand)]
@@ -46,7 +46,7 @@ impl Message {
 
 fn print(why: &WhyMessage) {
     let WhyMessage { topic, subscription, id, reason, stored, decisions, again, .. } = why;
-    output::line(&printable(&format!("message {id} of {topic} {reason} (subscription {subscription})")));
+    output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
     if id.split(':').count() == 4 && !why.filters.is_empty() {
         output::line(
             "its last number counts in the batch as it was published; a consumer counts in what it got",
@@ -64,7 +64,7 @@ fn print(why: &WhyMessage) {
         table.print();
     }
     if let Some(reason) = again.as_ref().and_then(|again| again.reason.as_ref()) {
-        output::line(&printable(&format!("it cannot be judged now: {reason}")));
+        output::line(&format!("it cannot be judged now: {reason}"));
     }
     if decisions.is_empty() && !why.filters.is_empty() {
         output::line(&unknown(why));
@@ -87,12 +87,12 @@ fn unknown(why: &WhyMessage) -> String {
 fn add(table: &mut Table, when: &str, decision: &Decision) {
     let Decision { outcome, filters, reason, .. } = decision;
     for (nth, filter) in filters.iter().enumerate() {
-        let first = |text: &str| if nth == 0 { printable(text) } else { String::new() };
+        let first = |text: &str| if nth == 0 { text.to_owned() } else { String::new() };
         table.row([
             first(when),
             first(outcome),
-            printable(&filter.class),
-            printable(&filter.version),
+            filter.class.clone(),
+            filter.version.clone(),
             filter.said.clone(),
             first(reason.as_deref().unwrap_or("-")),
         ]);

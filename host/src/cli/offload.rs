@@ -63,7 +63,7 @@ pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::
         }
     }
     let failure = all.iter().find_map(|one| Some(one.status.failure()?.to_string()));
-    failure.map_or(Ok(()), |failure| Err(anyhow!("{}", output::printable(&failure))))
+    failure.map_or(Ok(()), |failure| Err(anyhow!(failure)))
 }
 
 /// Looks at an offload until it has ended, with bars if somebody watches.
@@ -102,7 +102,7 @@ impl Bars {
                     let template = "{prefix}{bar:40} {bytes} of {total_bytes}, {eta} to go";
                     bar.set_style(ProgressStyle::with_template(template)?);
                     if let Some((_, partition)) = one.topic.rsplit_once("-partition-") {
-                        bar.set_prefix(format!("partition {partition:>3} "));
+                        bar.set_prefix(format!("partition {:>3} ", weir_text::escape(partition)));
                     }
                     self.each.entry(one.topic.clone()).or_insert(bar)
                 }

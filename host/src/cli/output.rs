@@ -1,18 +1,22 @@
 //! What is printed: tables, JSON, errors. Nothing else in weir writes to standard output.
+//!
+//! Every function here but [`write()`] escapes its text, so that names and properties cannot forge a line or command the terminal.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 use weir_units::LAST_MOMENT;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use unicode_width::UnicodeWidthStr as _;
 use weir_client::AdminError;
+use weir_text::{escape, escape_json};
 
 use super::Format;
 use crate::config::ConfigError;
 
-/// Writes to standard output. A reader that has gone (`weir … | head`) ends the process quietly.
+/// Writes to standard output without escaping. A reader that has gone (`weir … | head`) ends the process quietly.
 pub(crate) fn write(text: &str) {
     let mut out = std::io::stdout().lock();
     if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
@@ -22,12 +26,28 @@ pub(crate) fn write(text: &str) {
 
 /// Writes one line.
 pub(super) fn line(text: &str) {
-    write(&format!("{text}\n"));
+    write(&format!("{}\n", escape(text)));
+}
+
+/// Writes an empty line, then one line.
+pub(super) fn paragraph(text: &str) {
+    write(&format!("\n{}\n", escape(text)));
+}
+
+/// Writes a message's payload and a line end: escaped for a terminal, unchanged for a pipe or a file.
+pub(super) fn payload(text: &str) {
+    if std::io::stdout().is_terminal() { line(text) } else { write(&format!("{text}\n")) }
 }
 
 /// Writes a value as JSON, readable, with a line end.
 pub(super) fn json(value: &impl Serialize) -> anyhow::Result<()> {
-    line(&serde_json::to_string_pretty(value)?);
+    write(&format!("{}\n", escape_json(&serde_json::to_string_pretty(value)?)));
+    Ok(())
+}
+
+/// Writes a value as one line of JSON.
+pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
+    write(&format!("{}\n", escape_json(&serde_json::to_string(value)?)));
     Ok(())
 }
 
@@ -36,7 +56,10 @@ pub(super) fn error(error: &anyhow::Error, format: Format) {
     let (said, advice) = (in_words(error), advice(error));
     match format {
         Format::Table => {
-            let advice = advice.map(|advice| format!("\n{advice}")).unwrap_or_default();
+            // Only this error has several lines, which it has escaped one by one.
+            let is_list = matches!(error.downcast_ref(), Some(ConfigError::Wrong(_)));
+            let said = if is_list { said.as_str().into() } else { escape(&said) };
+            let advice = advice.map(|advice| format!("\n{}", escape(&advice))).unwrap_or_default();
             let _nobody_reads = writeln!(std::io::stderr(), "weir: {said}{advice}");
         }
         Format::Json => error_as_json(&of_error(error, &said, advice.as_deref())),
@@ -55,12 +78,12 @@ pub(super) fn wrong_usage(error: &clap::Error) -> ExitCode {
 }
 
 fn error_as_json(value: &Value) {
-    let _nobody_reads = writeln!(std::io::stderr(), "{value:#}");
+    let _nobody_reads = writeln!(std::io::stderr(), "{}", escape_json(&format!("{value:#}")));
 }
 
 /// Writes what somebody should know although nothing went wrong, to standard error.
 pub(super) fn note(text: &str) {
-    let _nobody_reads = writeln!(std::io::stderr(), "weir: {text}");
+    let _nobody_reads = writeln!(std::io::stderr(), "weir: {}", escape(text));
 }
 
 /// An error for a program: what people read, and what of it can be branched on.
@@ -200,11 +223,6 @@ fn after_refusal(path: &str, status: u16, reason: &str) -> Option<String> {
     }
 }
 
-/// Without control characters, whoever the server is: a terminal obeys them.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() && c != '\t' { char::REPLACEMENT_CHARACTER } else { c }).collect()
-}
-
 /// `1 message`, `2 messages`.
 pub(super) fn counted(number: u64, one: &str, more: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { more })
@@ -222,7 +240,7 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn new(headings: &[&str]) -> Self {
-        Self { rows: vec![headings.iter().map(|heading| heading.to_uppercase()).collect()] }
+        Self { rows: vec![headings.iter().map(|heading| escape(&heading.to_uppercase()).into_owned()).collect()] }
     }
 
     /// Without headings: a name and a value in each row.
@@ -231,8 +249,8 @@ impl Table {
     }
 
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        // A reason of several lines stays in its row.
-        let one_line = |cell: String| cell.split_whitespace().collect::<Vec<_>>().join(" ");
+        // Two spaces separate columns.
+        let one_line = |cell: String| escape(&cell).split_whitespace().collect::<Vec<_>>().join(" ");
         self.rows.push(cells.map(one_line).into());
     }
 
@@ -243,7 +261,7 @@ impl Table {
     fn render(&self) -> String {
         let columns = self.rows.first().map_or(0, Vec::len);
         let width =
-            |column: usize| self.rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+            |column: usize| self.rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..columns).map(width).collect();
         let is_number = |cell: &str| !cell.is_empty() && cell.bytes().all(|b| b.is_ascii_digit());
         let numbers: Vec<bool> =
@@ -252,10 +270,8 @@ impl Table {
         for row in &self.rows {
             let mut line = String::new();
             for ((cell, width), number) in row.iter().zip(&widths).zip(&numbers) {
-                match number {
-                    true => line.push_str(&format!("{cell:>width$}  ")),
-                    false => line.push_str(&format!("{cell:width$}  ")),
-                }
+                let padding = " ".repeat(width - cell.width());
+                line.extend(if *number { [&padding, cell, "  "] } else { [cell, &padding, "  "] });
             }
             text.push_str(line.trim_end());
             text.push('\n');
@@ -276,7 +292,18 @@ mod tests {
         assert_eq!(table.render(), "NAME   STATE\ngrüße  in-force\na\n");
         let mut table = Table::new(&["backlog", "paused"]);
         table.row(["7".into(), "because\n  of this".into()]);
-        assert_eq!(table.render(), "BACKLOG  PAUSED\n      7  because of this\n");
+        assert_eq!(table.render(), "BACKLOG  PAUSED\n      7  because\\n of this\n");
+    }
+
+    #[test]
+    fn a_cell_stays_in_its_row_and_column() {
+        let mut table = Table::new(&["name", "state"]);
+        table.row(["注文".into(), "a".into()]);
+        table.row(["b   c\r".into(), "\u{1b}[2J\u{202e}".into()]);
+        assert_eq!(table.render(), "NAME   STATE\n注文   a\nb c\\r  \\u{1b}[2J\\u{202e}\n");
+        // Wider than a format string can pad.
+        table.row(["x".repeat(70_000), "y".into()]);
+        assert!(table.render().ends_with("xx  y\n"));
     }
 
     #[test]

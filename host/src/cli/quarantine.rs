@@ -5,7 +5,6 @@ use weir_client::QuarantineTarget;
 use weir_client::admin::model::{QuarantineChanged, Quarantined, QuarantinedMessage, ShownMessage};
 use weir_extension::TopicName;
 
-use super::output::printable;
 use super::output::{self, Table};
 use super::{Format, Global, arguments};
 
@@ -128,12 +127,12 @@ fn print_list(found: &[Quarantined]) {
     for one in found {
         table.row([
             one.id.clone(),
-            printable(&one.subscription),
+            one.subscription.clone(),
             output::moment(one.since),
             one.times.to_string(),
             one.kind.clone(),
-            printable(&or_dash(&one.class)),
-            printable(&one.reason),
+            or_dash(&one.class),
+            one.reason.clone(),
         ]);
     }
     table.print();
@@ -219,13 +218,13 @@ fn print_message(found: &QuarantinedMessage) {
     }
     let mut table = Table::new(&["", &why.id]);
     for (name, value) in rows {
-        table.row([name.to_owned(), printable(&value)]);
+        table.row([name.to_owned(), value]);
     }
     for (name, value) in properties {
-        table.row([printable(&name), printable(&value)]);
+        table.row([name, value]);
     }
     if let Some(payload) = payload {
-        table.row(["payload".to_owned(), printable(&payload)]);
+        table.row(["payload".to_owned(), payload]);
     }
     table.print();
 }

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::output::{self, Table, printable};
+use super::output::{self, Table};
 use super::{Format, Global};
 
 /// `weir rocketmq …`
@@ -27,13 +27,13 @@ impl Rocketmq {
         for topic in &topics {
             let messages: u64 = topic.queues.iter().map(|queue| queue.end - queue.begin.min(queue.end)).sum();
             let row = |group: String, behind: String| {
-                [printable(&topic.topic), topic.queues.len().to_string(), messages.to_string(), group, behind]
+                [topic.topic.clone(), topic.queues.len().to_string(), messages.to_string(), group, behind]
             };
             if topic.groups.is_empty() {
                 table.row(row("-".to_owned(), "-".to_owned()));
             }
             for group in &topic.groups {
-                table.row(row(printable(&group.group), group.behind.to_string()));
+                table.row(row(group.group.clone(), group.behind.to_string()));
             }
         }
         table.print();

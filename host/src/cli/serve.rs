@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use clap::Args;
 use tracing::warn;
 
 use super::config::Chosen;
-use crate::config::{Log, LogFormat, foreign_variables, log_filter};
+use crate::config::foreign_variables;
 
 /// See [`crate::serve`].
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ impl Serve {
             }
         }
         let (config, places) = self.chosen.load(settings)?;
-        log_to_stderr(&config.log)?;
+        super::logging::init(&config.log)?;
         let names: Vec<String> =
             std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
         let foreign = foreign_variables(names.iter().map(String::as_str));
@@ -51,17 +51,4 @@ impl Serve {
         runtime.shutdown_background();
         result
     }
-}
-
-fn log_to_stderr(log: &Log) -> anyhow::Result<()> {
-    let filter = log_filter(&log.filter).map_err(|reason| anyhow!("log.filter {reason}"))?;
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(super::watched())
-        .with_writer(std::io::stderr);
-    match log.format {
-        LogFormat::Text => subscriber.with_target(false).init(),
-        LogFormat::Json => subscriber.json().init(),
-    }
-    Ok(())
 }

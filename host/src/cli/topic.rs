@@ -71,7 +71,7 @@ pub(super) enum Topic {
         /// The topic; of a partitioned one, each partition by itself.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// How much may stay on local disk: bytes, or a number and K, M, G or T. The newest ledger stays in any case.
+        /// How much may stay on local disk: bytes, or a number and a unit, as in 10G or 1.5GiB. The newest ledger stays in any case.
         #[arg(
             short = 's', long = "size-threshold", value_name = "SIZE", value_parser = weir_client::parse_size,
             allow_hyphen_values = true
@@ -223,7 +223,7 @@ async fn left_of(admin: &Admin, topic: &str) -> Vec<String> {
         .map(|binding| {
             format!(
                 "the binding of {} stays, for a topic of that name that comes again: {}",
-                output::printable(&filter::in_words(binding)),
+                filter::in_words(binding),
                 filter::how_to_unbind(binding)
             )
         })

@@ -5,7 +5,7 @@ use weir_client::TraceOptions;
 use weir_client::admin::model::{Decision, TraceLine, Traced};
 use weir_extension::TopicName;
 
-use super::output::{self, printable};
+use super::output;
 use super::{Format, Global, arguments};
 
 /// What is followed.
@@ -44,7 +44,7 @@ impl Trace {
         {
             left -= u64::from(line.decision.is_some());
             match global.output {
-                Format::Json => output::line(&serde_json::to_string(&line)?),
+                Format::Json => output::json_line(&line)?,
                 Format::Table => print(&line),
             }
         }
@@ -66,5 +66,5 @@ fn print(TraceLine { decision, lost }: &TraceLine) {
     let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let text =
         format!("{outcome:11} {id} {topic}, subscription {subscription}: {}{reason}", chain.join(", "));
-    output::line(&format!("{} {}", output::moment(*at), printable(&text)));
+    output::line(&format!("{} {text}", output::moment(*at)));
 }

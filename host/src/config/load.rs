@@ -210,7 +210,7 @@ fn keys_in(sentence: &str) -> impl Iterator<Item = &str> {
 }
 
 fn in_lines(wrong: &[Wrong]) -> String {
-    wrong.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    wrong.iter().map(|wrong| weir_text::escape(&wrong.to_string()).into_owned()).collect::<Vec<_>>().join("\n")
 }
 
 /// The parts of a dotted key, quoted parts included: `extensions."demo.A".deadline`.

@@ -33,7 +33,7 @@ pub(super) fn print(facts: &Facts<'_>) {
 fn render(facts: &Facts<'_>) -> String {
     let mut text = String::new();
     let mut line = |line: std::fmt::Arguments<'_>| {
-        writeln!(text, "{line}").expect("a String takes everything");
+        writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("a String takes everything");
     };
     line(format_args!("weir {}", env!("CARGO_PKG_VERSION")));
     line(format_args!("pulsar   pulsar://{}", facts.pulsar));
