@@ -1,11 +1,12 @@
 //! `weir serve`: open, bind, say so, serve, drain.
 
 mod banner;
+mod credentials;
 mod files;
 mod folder;
 mod gateway;
 pub(crate) mod named;
-mod offload;
+pub(crate) mod offload;
 
 #[cfg(test)]
 mod tests;

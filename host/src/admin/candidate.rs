@@ -15,9 +15,9 @@ use weir_extension::Registered;
 use weir_filter::{Diff, Shadows};
 
 use super::api::{Api, get, post};
-use super::metrics::Label;
 use super::errors::Refusal;
 use super::extensions::{Force, blocking};
+use super::metrics::Label;
 use super::names::{Class, Params};
 use super::no_body::NoBody;
 use super::{Shared, replay};

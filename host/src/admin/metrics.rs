@@ -97,7 +97,9 @@ pub(super) async fn show(State(admin): Shared, headers: HeaderMap) -> Response {
     });
     let failed = |reason: String| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response();
     match text.await {
-        Ok(Ok(text)) => ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response(),
+        Ok(Ok(text)) => {
+            ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response()
+        }
         Ok(Err(error)) => failed(format!("metrics cannot be written: {error}")),
         Err(error) => failed(format!("metrics were given up: {error}")),
     }

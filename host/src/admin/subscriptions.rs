@@ -71,7 +71,8 @@ async fn create(
         Err(_) if earliest => Start::Earliest,
         _ => Start::Latest,
     };
-    let is_said = weir_text::json::from_slice::<Value>(&body).is_ok_and(|body| body.get("properties").is_some());
+    let is_said =
+        weir_text::json::from_slice::<Value>(&body).is_ok_and(|body| body.get("properties").is_some());
     let Said { properties } = match is_said {
         true => {
             from_json(&body, "{\"ledgerId\": 5, \"entryId\": 3, \"properties\": {\"region\": \"west\"}}")?

@@ -8,6 +8,8 @@ use serde_json::json;
 use super::{Format, Global, output, variable};
 use crate::config::{self, ConfigError, Places, Read, Sources, is_at_or_below};
 use crate::serve::named::{Rehearsed, rehearse};
+use crate::serve::offload::check_credentials_file;
+use crate::token::Token;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
@@ -26,7 +28,7 @@ pub(super) enum Config {
         /// Set one key over what the file says, as with `weir serve`. May be given several times.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         set: Vec<String>,
-        /// Look at the file alone; extensions are not opened.
+        /// Look at the file alone; extensions, the token file and the credentials file are not opened.
         #[arg(long)]
         file_only: bool,
     },
@@ -82,6 +84,23 @@ impl Config {
 fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) -> anyhow::Result<()> {
     let sources = Sources { file: Some(file.to_owned()), settings, ..Sources::default() };
     let Read { config, mut wrong, places } = config::read(&sources)?;
+    if !file_only {
+        let secrets = [
+            (
+                "listen.token-file",
+                Token::look(&config.listen, &config.storage.data, true).map(drop).map_err(Into::into),
+            ),
+            ("offload.credentials-file", check_credentials_file(&config.offload)),
+        ];
+        for (key, checked) in secrets {
+            let is_known = wrong.iter().any(|wrong| wrong.key == key || wrong.key == "offload.to");
+            if let (Err(error), false) = (checked, is_known) {
+                wrong.push(
+                    places.wrong(key.to_owned(), format!("cannot be used: {}", output::in_words(&error))),
+                );
+            }
+        }
+    }
     let lost = wrong.iter().any(|wrong| says_where_extensions_lie(&wrong.key));
     let rehearsed = (!file_only && !lost).then(|| rehearse(&config));
     if let Some(rehearsed) = &rehearsed {
@@ -174,6 +193,26 @@ mod tests {
         let error = check(&file, vec![data], false, Format::Json).unwrap_err();
         let Some(ConfigError::Wrong(wrong)) = error.downcast_ref() else { panic!("{error:#}") };
         assert_eq!(wrong.iter().map(|wrong| &*wrong.key).collect::<Vec<_>>(), ["limits.connections"]);
+    }
+
+    #[test]
+    fn files_of_secrets_are_read_as_a_start_reads_them() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, secrets) = (home.path().join("host.toml"), home.path().join("secrets"));
+        fs::write(&secrets, "AWS_ACCESS_KEY_ID=id\nsecret\n").unwrap();
+        let (data, secrets) = (home.path().join("data"), secrets.display());
+        let text = format!(
+            "[listen]\ntoken-file = '{secrets}'\n[offload]\nto = 's3://b'\ncredentials-file = '{secrets}'\n\
+             [storage]\ndata = '{}'",
+            data.display()
+        );
+        fs::write(&file, text).unwrap();
+        let error = check(&file, Vec::new(), false, Format::Json).unwrap_err().to_string();
+        assert!(error.contains("line 2: listen.token-file cannot be used: token file"), "{error}");
+        assert!(
+            error.contains("line 5: offload.credentials-file cannot be used: line 2: expected"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -216,16 +216,14 @@ fn print(message: &ReceivedMessage, format: Format) -> anyhow::Result<()> {
     let payload = String::from_utf8_lossy(&message.payload);
     match format {
         Format::Table => output::payload(&payload),
-        Format::Json => output::json_line(
-            &json!({
-                "topic": *message.topic,
-                "id": message.id.to_string(),
-                "payload": payload,
-                "properties": message.properties.iter().cloned().collect::<BTreeMap<_, _>>(),
-                "key": message.key,
-                "redelivery-count": message.redelivery_count,
-            }),
-        )?,
+        Format::Json => output::json_line(&json!({
+            "topic": *message.topic,
+            "id": message.id.to_string(),
+            "payload": payload,
+            "properties": message.properties.iter().cloned().collect::<BTreeMap<_, _>>(),
+            "key": message.key,
+            "redelivery-count": message.redelivery_count,
+        }))?,
     }
     Ok(())
 }

@@ -195,7 +195,9 @@ pub(super) fn read_config(given: &str) -> anyhow::Result<Value> {
     }
     match weir_text::read(Path::new(given)) {
         Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{given} is not JSON")),
-        Err(error) if error.kind() == ErrorKind::InvalidData => Err(anyhow!("{given} cannot be read: {error}")),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            Err(anyhow!("{given} cannot be read: {error}"))
+        }
         // `5`, `true`: an extension may take anything.
         Err(error) => from_slice(given.as_bytes()).map_err(|_no_json| {
             anyhow!(

@@ -20,7 +20,9 @@ pub(super) fn init(log: &Log) -> anyhow::Result<()> {
     let filter = log_filter(&log.filter).map_err(|reason| anyhow!("log.filter {reason}"))?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(super::watched());
     match log.format {
-        LogFormat::Text => subscriber.with_target(false).fmt_fields(TextFields).with_writer(io::stderr).init(),
+        LogFormat::Text => {
+            subscriber.with_target(false).fmt_fields(TextFields).with_writer(io::stderr).init()
+        }
         LogFormat::Json => subscriber.json().with_writer(|| JsonWriter).init(),
     }
     Ok(())
@@ -94,8 +96,9 @@ mod tests {
             tracing::info!(shown = %name, text = name, %forged, count = 1, "closed {name}");
         });
         let name = r"a\n\u{1b}[2J\u{202e}";
-        let expected =
-            format!(" INFO topic{{name={name}}}: closed {name} shown={name} text=\"{name}\" forged=\"b user=root\" count=1\n");
+        let expected = format!(
+            " INFO topic{{name={name}}}: closed {name} shown={name} text=\"{name}\" forged=\"b user=root\" count=1\n"
+        );
         assert_eq!(std::fs::read_to_string(file.path()).unwrap(), expected);
     }
 }

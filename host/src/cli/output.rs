@@ -240,7 +240,9 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn new(headings: &[&str]) -> Self {
-        Self { rows: vec![headings.iter().map(|heading| escape(&heading.to_uppercase()).into_owned()).collect()] }
+        Self {
+            rows: vec![headings.iter().map(|heading| escape(&heading.to_uppercase()).into_owned()).collect()],
+        }
     }
 
     /// Without headings: a name and a value in each row.
@@ -260,8 +262,7 @@ impl Table {
 
     fn render(&self) -> String {
         let columns = self.rows.first().map_or(0, Vec::len);
-        let width =
-            |column: usize| self.rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
+        let width = |column: usize| self.rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..columns).map(width).collect();
         let is_number = |cell: &str| !cell.is_empty() && cell.bytes().all(|b| b.is_ascii_digit());
         let numbers: Vec<bool> =

@@ -185,7 +185,9 @@ impl Produce {
             key = read.key.or(key);
             let payload = read.payload.context("it has no payload")?;
             let payload = match payload.get() {
-                text if text.starts_with('"') => serde_json::from_str(text).context("its payload is not text")?,
+                text if text.starts_with('"') => {
+                    serde_json::from_str(text).context("its payload is not text")?
+                }
                 other => weir_text::json::compact(other),
             };
             payload.into_bytes()

@@ -95,8 +95,8 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     let mut places = Places::default();
     let mut table = Table::new();
     if let Some(file) = &sources.file {
-        let text = weir_text::read(file)
-            .map_err(|source| ConfigError::Unreadable { file: file.clone(), source })?;
+        let text =
+            weir_text::read(file).map_err(|source| ConfigError::Unreadable { file: file.clone(), source })?;
         let place = file.display().to_string();
         let (read, lines) = toml_of(&text).map_err(|errors| {
             let wrong = |(line, reason)| Wrong {
@@ -210,7 +210,11 @@ fn keys_in(sentence: &str) -> impl Iterator<Item = &str> {
 }
 
 fn in_lines(wrong: &[Wrong]) -> String {
-    wrong.iter().map(|wrong| weir_text::escape(&wrong.to_string()).into_owned()).collect::<Vec<_>>().join("\n")
+    wrong
+        .iter()
+        .map(|wrong| weir_text::escape(&wrong.to_string()).into_owned())
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// The parts of a dotted key, quoted parts included: `extensions."demo.A".deadline`.

@@ -151,7 +151,10 @@ const REFUSED: &[(&str, &str)] = &[
         "storage.retention-size=-1",
         "\"-1\" is not a size; expected a number and a unit, as in \"64MiB\", or \"unlimited\"",
     ),
-    ("storage.retention-time=-1", "expected a number and a unit, as in \"50ms\" or \"7days\", or \"unlimited\""),
+    (
+        "storage.retention-time=-1",
+        "expected a number and a unit, as in \"50ms\" or \"7days\", or \"unlimited\"",
+    ),
     (
         "storage.retention-time=1h",
         "storage.retention-time keeps nothing as long as storage.retention-size is 0",
@@ -335,7 +338,10 @@ fn a_path_that_a_shell_would_expand_is_refused() {
     refused("", &["offload.to=file://~/objects"], &["expands neither ~ nor variables"]);
     refused("", &["storage.data=s3://bucket/data"], &["expected a local path"]);
     refused("[storage]\ndata = \"weir\\new\"", &[], &["holds a control character"]);
-    assert_eq!(with_text("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(), Some("./~/weir"));
+    assert_eq!(
+        with_text("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(),
+        Some("./~/weir")
+    );
 }
 
 #[test]
@@ -343,7 +349,17 @@ fn an_address_that_cannot_be_used_is_refused() {
     for good in ["localhost:1", "weir_1.example:1", "0:1", "127.1:1", "[::1]:1", "::1:1", "fe80::1%eth0:1"] {
         with_text("", &[], &[&format!("listen.pulsar={good}")]).unwrap();
     }
-    for bad in ["pulsar://127.0.0.1:1", "*:1", ":1", "a b:1", "a:1,b:2", "a:1;b:2", "127.0.0.256:1", "[::1:1", "a:1/"] {
+    for bad in [
+        "pulsar://127.0.0.1:1",
+        "*:1",
+        ":1",
+        "a b:1",
+        "a:1,b:2",
+        "a:1;b:2",
+        "127.0.0.256:1",
+        "[::1:1",
+        "a:1/",
+    ] {
         refused("", &[&format!("listen.pulsar={bad}")], &["expected host:port without a scheme"]);
         refused("", &[&format!("gateway.rocketmq-name-servers=['{bad}']")], &["expected host:port"]);
     }

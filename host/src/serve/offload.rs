@@ -1,11 +1,11 @@
 //! Opens the object store that `[offload]` names.
 
-use std::path::Path;
-
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use tracing::{error, info};
 use weir_broker::{Automatic, OffloadRule, Store};
+use weir_store::Address;
 
+use super::credentials;
 use crate::config::{Config, Offload};
 
 /// What a store gets of `[offload]`. Without an address ledgers stay where they are.
@@ -25,7 +25,8 @@ pub(super) fn open(config: &Config, store: &Store) -> anyhow::Result<()> {
     }
     let options =
         weir_store::OffloadOptions { cache_bytes: offload.cache.0, compression: offload.compression };
-    store.offload_to(&offload.to.parse()?, &variables(offload)?, options).context("offload.to")?;
+    let address = offload.to.parse()?;
+    store.offload_to(&address, &variables(&address, offload)?, options).context("offload.to")?;
     info!(to = offload.to, "older ledgers may be offloaded");
     Ok(())
 }
@@ -43,16 +44,43 @@ pub(super) fn options(offload: &Offload) -> weir_broker::OffloadOptions {
     }
 }
 
-/// Variables for the store, the strongest last: the environment's, those of the file, those that are keys of ours.
-fn variables(offload: &Offload) -> anyhow::Result<Vec<(String, String)>> {
-    // What is not text is nobody's credentials.
-    let mut variables: Vec<(String, String)> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
-    let file = &offload.credentials_file;
-    if !file.as_os_str().is_empty() {
-        variables.extend(read(file).with_context(|| format!("offload.credentials-file {}", file.display()))?);
+/// Checks the credentials file as a start does, without the environment.
+///
+/// # Errors
+/// When `offload.credentials-file` would make a start fail.
+pub(crate) fn check_credentials_file(offload: &Offload) -> anyhow::Result<()> {
+    if offload.to.is_empty() || offload.credentials_file.as_os_str().is_empty() {
+        return Ok(());
     }
+    merge(&offload.to.parse()?, Vec::new(), offload).map(drop)
+}
+
+/// The environment's variables, overridden by those of the credentials file.
+fn merge(
+    address: &Address,
+    environment: Vec<(String, String)>,
+    offload: &Offload,
+) -> anyhow::Result<Vec<(String, String)>> {
+    let path = &offload.credentials_file;
+    let file = match path.as_os_str().is_empty() {
+        true => None,
+        false => Some(credentials::parse(&weir_text::read(path).context("it cannot be read")?)?),
+    };
+    address.variables(environment, file).map_err(anyhow::Error::msg)
+}
+
+/// Variables for the store, the strongest last: the environment's, those of the file, those that are keys of ours.
+fn variables(address: &Address, offload: &Offload) -> anyhow::Result<Vec<(String, String)>> {
+    // What is not text is nobody's credentials.
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let file = &offload.credentials_file;
+    let mut variables = merge(address, environment.collect(), offload).with_context(|| {
+        match file.as_os_str().is_empty() {
+            true => "offload.to".to_owned(),
+            false => format!("offload.credentials-file {}", file.display()),
+        }
+    })?;
     for (value, names) in [
         (&offload.endpoint, &["AWS_ENDPOINT_URL_S3", "AZURE_ENDPOINT", "GOOGLE_BASE_URL"][..]),
         (&offload.region, &["AWS_REGION"]),
@@ -62,49 +90,4 @@ fn variables(offload: &Offload) -> anyhow::Result<Vec<(String, String)>> {
         }
     }
     Ok(variables)
-}
-
-/// `NAME=value` lines, as a shell or systemd takes them. What is wrong is told without what stands there.
-fn read(file: &Path) -> anyhow::Result<Vec<(String, String)>> {
-    let text = std::fs::read_to_string(file).context("cannot be read")?;
-    let mut variables = Vec::new();
-    for (at, line) in text.lines().enumerate() {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let line = line.strip_prefix("export ").unwrap_or(line);
-        let Some((name, value)) = line.split_once('=') else {
-            bail!("line {}: expected NAME=value", at + 1);
-        };
-        let value = value.trim();
-        let quoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-        variables.push((name.trim().to_owned(), quoted.unwrap_or(value).to_owned()));
-    }
-    Ok(variables)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_of_credentials_is_read_as_a_shell_would_and_never_repeated() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("credentials");
-        std::fs::write(&file, "# S3\nAWS_ACCESS_KEY_ID=id\n\nexport AWS_SECRET_ACCESS_KEY=\"a=b c\"\n")
-            .unwrap();
-        let offload = Offload {
-            credentials_file: file.clone(),
-            endpoint: "http://here".to_owned(),
-            ..Offload::default()
-        };
-        let variables = variables(&offload).unwrap();
-        let last = |name: &str| variables.iter().rfind(|(known, _)| known == name).map(|(_, value)| &**value);
-        assert_eq!(last("AWS_ACCESS_KEY_ID"), Some("id"));
-        assert_eq!(last("AWS_SECRET_ACCESS_KEY"), Some("a=b c"));
-        assert_eq!(last("AWS_ENDPOINT_URL_S3"), Some("http://here"));
-        std::fs::write(&file, "AWS_ACCESS_KEY_ID=id\nsecret\n").unwrap();
-        assert_eq!(read(&file).unwrap_err().to_string(), "line 2: expected NAME=value");
-    }
 }

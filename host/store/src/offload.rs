@@ -22,6 +22,7 @@
 //! | --- | --- |
 //! | `place` | where objects lie: addresses, and what any kind of store can do |
 //! | `folder`, `cloud` | the kinds of stores |
+//! | `variables` | credentials and options of a store, from the environment and a file |
 //! | `copy` | a ledger → its object → its row; dropping the copy on disk |
 //! | `reader` | entries out of objects: kept for a while, fetched ahead |
 //! | `tiers` | reading and counting across disk and objects |
@@ -38,6 +39,7 @@ pub(crate) mod reader;
 pub(crate) mod rows;
 mod sweep;
 pub(crate) mod tiers;
+mod variables;
 
 #[cfg(test)]
 pub(crate) mod testing;

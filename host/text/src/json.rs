@@ -61,7 +61,8 @@ mod tests {
     use super::*;
     use crate::decode::tests::encodings;
 
-    const SAMPLE: &str = "{ \"b\\\\\": [1.10, -2E+3, true],\r\n\t\"a\": \"x \\\" 99999999999999999999 ü\" }\n";
+    const SAMPLE: &str =
+        "{ \"b\\\\\": [1.10, -2E+3, true],\r\n\t\"a\": \"x \\\" 99999999999999999999 ü\" }\n";
 
     #[test]
     fn every_encoding_gives_the_same_value() {

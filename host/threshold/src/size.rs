@@ -118,9 +118,7 @@ mod tests {
     #[test]
     fn what_is_no_size_is_refused_with_what_would_be() {
         refused("", "byte string cannot be empty");
-        for text in
-            ["K", "1Z", "10X", "1.5", "1,5G", "--1", "+1", "-", "-K", "1e3", "ß", "1ß", "K1"]
-        {
+        for text in ["K", "1Z", "10X", "1.5", "1,5G", "--1", "+1", "-", "-K", "1e3", "ß", "1ß", "K1"] {
             refused(text, &format!("Invalid size '{text}'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"));
             assert!(parse_policy(text).is_err(), "{text}");
         }

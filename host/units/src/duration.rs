@@ -11,7 +11,9 @@ pub enum DurationError {
     #[error("{0:?} is ambiguous: M may mean minutes or months; write min or months")]
     Ambiguous(String),
     /// The number or the unit is not understood.
-    #[error("{text:?} is not a duration ({source}); expected a number and a unit, as in \"50ms\" or \"7days\"")]
+    #[error(
+        "{text:?} is not a duration ({source}); expected a number and a unit, as in \"50ms\" or \"7days\""
+    )]
     Invalid {
         /// As it was written.
         text: String,
@@ -73,7 +75,8 @@ mod tests {
     #[test]
     fn a_bare_capital_m_is_ambiguous() {
         for text in ["10M", "10 M", "1h 10M", "1H10M5S", "1.5M"] {
-            let expected = format!("{text:?} is ambiguous: M may mean minutes or months; write min or months");
+            let expected =
+                format!("{text:?} is ambiguous: M may mean minutes or months; write min or months");
             assert_eq!(parse(text).unwrap_err().to_string(), expected);
         }
         for text in ["", "10", "-1s", "1,5h", "10MB", "PT10M", "01:30"] {

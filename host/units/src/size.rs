@@ -120,7 +120,9 @@ mod tests {
 
     #[test]
     fn anything_else_is_refused() {
-        for text in ["", "K", "-1", "+1", "1.000", "1.5B", "1,5G", "1.G", ".5G", "1 0M", "1e3", "1BB", "1Mbit", "1ß"] {
+        for text in
+            ["", "K", "-1", "+1", "1.000", "1.5B", "1,5G", "1.G", ".5G", "1 0M", "1e3", "1BB", "1Mbit", "1ß"]
+        {
             assert_eq!(text.parse::<ByteSize>(), Err(SizeError::Invalid(text.to_owned())));
         }
         for text in ["18446744073709551616", "16777216T", "99999999999999999999.5G"] {

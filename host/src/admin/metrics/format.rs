@@ -44,7 +44,11 @@ impl Format {
             qualities.fold(0.0, f32::max)
         };
         let open_metrics = quality("application/openmetrics-text");
-        if open_metrics > 0.0 && open_metrics >= quality("text/plain") { Self::OpenMetrics } else { Self::Classic }
+        if open_metrics > 0.0 && open_metrics >= quality("text/plain") {
+            Self::OpenMetrics
+        } else {
+            Self::Classic
+        }
     }
 
     pub(super) fn content_type(self) -> &'static str {
@@ -98,7 +102,8 @@ mod tests {
 
     #[test]
     fn openmetrics_is_served_only_on_request() {
-        let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.1";
+        let prometheus =
+            "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.1";
         for (accept, format) in [
             ("", Format::Classic),
             ("*/*", Format::Classic),

@@ -3,50 +3,33 @@
 //! What is asked of it runs on two threads of its own, so it may be called from any thread, and waits there. It does not
 //! list what was begun in parts; see `unfinished`.
 
+mod options;
+mod requests;
 mod unfinished;
 
-use std::error::Error as _;
-use std::fmt;
 use std::future::Future;
 use std::io::{self, Write};
 use std::iter;
 use std::ops::Range;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use http_body::{Body, Frame, SizeHint};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpService,
-};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::signer::Signer;
-use object_store::{ClientOptions, MultipartId, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
+use object_store::{MultipartId, ObjectStore, ObjectStoreExt as _, PutPayload};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
-use tokio::time::{Sleep, sleep};
 
 use super::place::{Address, Keeps, Kind, Note, PlaceError, Unfinished};
 use crate::store::StoreError;
 use crate::traffic::Traffic;
-
-/// How long one request is tried again by itself. Whoever waits tries again later.
-const RETRY_FOR: Duration = Duration::from_secs(20);
-const MAX_RETRIES: usize = 4;
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// A request has so long …
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// … and one that sends has a second more for each so many bytes: several parts share a line that may be slow.
-const SLOWEST_BYTES: u64 = 32 << 10;
+use options::Options;
+use requests::{Requests, retry_config};
 
 /// Threads that talk to the store.
 const THREADS: usize = 2;
@@ -54,13 +37,8 @@ const THREADS: usize = 2;
 /// Names that are listed at a time.
 const PAGE: usize = 1000;
 
-/// What variables begin with that clouds' own tools read.
-const CLOUDS: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
-
-/// What is given to the system at a time …
+/// What is given to the system at a time.
 const PIECE_BYTES: usize = 16 << 10;
-/// … and the time between two of them while appends come first: some 6 MB a second, and part, then.
-const REST: Duration = Duration::from_millis(2);
 
 /// The least that a part of an object has. Clouds take 10,000 parts of at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
@@ -93,12 +71,11 @@ impl Cloud {
         let unsigned = [("aws_unsigned_payload".to_owned(), "true")];
         let settings = variables
             .iter()
-            .filter(|(name, _)| CLOUDS.iter().any(|cloud| name.starts_with(cloud)))
+            .filter(|(name, _)| address.role(name).is_some())
             .map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()));
         let settings: Vec<(String, &str)> = unsigned.into_iter().chain(settings).collect();
-        let requests = Requests::new(Arc::clone(traffic)).map_err(|error| error.to_string())?;
-        let retry =
-            RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_FOR, ..RetryConfig::default() };
+        let options = Options::of(address, variables)?;
+        let requests = Requests::new(options, Arc::clone(traffic)).map_err(|error| error.to_string())?;
         /// The same steps on three types that share no trait.
         macro_rules! build {
             ($builder:ty) => {{
@@ -109,7 +86,7 @@ impl Cloud {
                         builder = builder.with_config(key, *value);
                     }
                 }
-                let built = builder.with_retry(retry).with_http_connector(requests.clone()).build();
+                let built = builder.with_retry(retry_config()).with_http_connector(requests.clone()).build();
                 built.map(|store| {
                     let store = Arc::new(store);
                     (
@@ -157,12 +134,30 @@ impl Cloud {
         &self,
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> Result<T, PlaceError> {
+        self.run(work)?.map_err(|error| in_words(&error))
+    }
+
+    /// As [`wait`](Self::wait), for a request about an object or upload that may not exist.
+    fn wait_for_object<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = object_store::Result<T>> + Send + 'static,
+    ) -> Result<T, PlaceError> {
+        self.run(work)?.map_err(|error| match &error {
+            object_store::Error::NotFound { path, .. } if !is_missing_bucket(&error.to_string()) => {
+                PlaceError::Missing(path.clone())
+            }
+            _ => in_words(&error),
+        })
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, PlaceError> {
         let (answer, answered) = crossbeam_channel::bounded(1);
         // Who asked waits below.
         self.runtime().spawn(async move { drop(answer.send(work.await)) });
-        let answer = answered.recv();
-        let answer = answer.map_err(|_panicked| PlaceError::Failed("the request was given up".to_owned()))?;
-        answer.map_err(|error| in_words(&error))
+        answered.recv().map_err(|_panicked| PlaceError::Failed("the request was given up".to_owned()))
     }
 }
 
@@ -178,17 +173,22 @@ impl Drop for Cloud {
 impl Keeps for Cloud {
     fn length(&self, name: &str) -> Result<u64, PlaceError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
-        self.wait(async move { store.head(&path).await.map(|found| found.size) })
+        let length = self.wait_for_object(async move { store.head(&path).await.map(|found| found.size) });
+        if matches!(length, Err(PlaceError::Missing(_))) {
+            // A response to HEAD has no body that would say whether the object or the bucket is missing.
+            self.read(name, 0..1)?;
+        }
+        length
     }
 
     fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, PlaceError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
-        self.wait(async move { store.get_range(&path, range).await })
+        self.wait_for_object(async move { store.get_range(&path, range).await })
     }
 
     fn delete(&self, name: &str) -> Result<(), PlaceError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
-        match self.wait(async move { store.delete(&path).await }) {
+        match self.wait_for_object(async move { store.delete(&path).await }) {
             Err(PlaceError::Missing(_)) => Ok(()),
             other => other,
         }
@@ -232,7 +232,7 @@ impl Keeps for Cloud {
 
     fn give_up(&self, name: &str, upload: &str) -> Result<(), PlaceError> {
         let (store, path, upload) = (Arc::clone(&self.parts), self.path(name), upload.to_owned());
-        match self.wait(async move { store.abort_multipart(&path, &upload).await }) {
+        match self.wait_for_object(async move { store.abort_multipart(&path, &upload).await }) {
             // It came to its end, or was given up before.
             Err(PlaceError::Missing(_)) => Ok(()),
             other => other,
@@ -354,126 +354,23 @@ fn in_pieces(mut bytes: Bytes) -> PutPayload {
 fn in_words(error: &object_store::Error) -> PlaceError {
     /// A page of HTML says no more in a megabyte.
     const MOST: usize = 400;
-    if let object_store::Error::NotFound { path, .. } = error {
-        return PlaceError::Missing(path.clone());
-    }
-    let mut text = error.to_string();
-    if let Some(at) = text.find(['<', '\n']) {
-        let body = text.split_off(at);
-        let said: Vec<&str> = ["Code", "Message"].into_iter().filter_map(|name| part(&body, name)).collect();
-        text.push_str(&said.join(": "));
-    }
-    text.truncate(text.floor_char_boundary(MOST));
-    PlaceError::Failed(text.trim_end_matches([' ', ':']).to_owned())
+    let whole = error.to_string();
+    let (head, body) = whole.split_at(whole.find(['<', '\n']).unwrap_or(whole.len()));
+    let said: Vec<&str> = ["Code", "Message"].into_iter().filter_map(|name| part(body, name)).collect();
+    let [head, said] = [head, &said.join(": ")].map(|text| text[..text.floor_char_boundary(MOST)].to_owned());
+    let cause = if is_missing_bucket(body) { "there is no such bucket or container: " } else { "" };
+    PlaceError::Failed(format!("{cause}{head}{said}").trim_end_matches([' ', ':']).to_owned())
+}
+
+/// S3 and GCS respond with the first code, Azure with the second. The status is 404, as for a missing object.
+fn is_missing_bucket(response: &str) -> bool {
+    matches!(part(response, "Code"), Some("NoSuchBucket" | "ContainerNotFound"))
 }
 
 /// What stands in the first element of this name.
 fn part<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(part, _)| part)
-}
-
-/// Requests as the rest of weir makes them. `object_store` would bring a second HTTP client, with HTTP/2.
-#[derive(Clone)]
-struct Requests {
-    client: reqwest::Client,
-    traffic: Arc<Traffic>,
-}
-
-impl Requests {
-    fn new(traffic: Arc<Traffic>) -> reqwest::Result<Self> {
-        let client = reqwest::Client::builder().connect_timeout(CONNECT_WITHIN).timeout(ANSWER_WITHIN);
-        Ok(Self { client: client.build()?, traffic })
-    }
-}
-
-impl fmt::Debug for Requests {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.client.fmt(f)
-    }
-}
-
-impl HttpConnector for Requests {
-    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-/// What is sent, piece by piece: between two of them the machine is left to appends, as long as they come first.
-struct Paced {
-    body: HttpRequestBody,
-    traffic: Arc<Traffic>,
-    rest: Option<Pin<Box<Sleep>>>,
-}
-
-impl Body for Paced {
-    type Data = Bytes;
-    type Error = HttpError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        if let Some(rest) = &mut self.rest {
-            ready!(rest.as_mut().poll(cx));
-        }
-        self.rest = self.traffic.comes_first().then(|| Box::pin(sleep(REST)));
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-#[async_trait]
-impl HttpService for Requests {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (parts, body) = request.into_parts();
-        let address =
-            parts.uri.to_string().parse().map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        let mut request = reqwest::Request::new(parts.method, address);
-        *request.headers_mut() = parts.headers;
-        let sending = Duration::from_secs(body.content_length() as u64 / SLOWEST_BYTES);
-        *request.timeout_mut() = Some(ANSWER_WITHIN + sending);
-        let body = Paced { body, traffic: Arc::clone(&self.traffic), rest: None };
-        *request.body_mut() = Some(reqwest::Body::wrap(body));
-        let mut answer = self.client.execute(request).await.map_err(error)?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
-        // What is asked for at a time fits into memory, and is wanted whole.
-        let mut body = Vec::with_capacity(answer.content_length().unwrap_or(0).min(PART_BYTES) as usize);
-        while let Some(chunk) = answer.chunk().await.map_err(error)? {
-            for piece in chunk.chunks(self.traffic.piece_bytes()) {
-                body.extend_from_slice(piece);
-                if self.traffic.comes_first() {
-                    std::thread::yield_now();
-                }
-            }
-        }
-        let mut response = HttpResponse::new(Bytes::from(body).into());
-        *response.status_mut() = status;
-        *response.headers_mut() = headers;
-        Ok(response)
-    }
-}
-
-/// What `object_store` tries again depends on the kind.
-fn error(error: reqwest::Error) -> HttpError {
-    let kind = match &error {
-        error if error.is_timeout() => HttpErrorKind::Timeout,
-        error if error.is_connect() => HttpErrorKind::Connect,
-        _ => HttpErrorKind::Interrupted,
-    };
-    let error = error.without_url();
-    // Its own words are the same whatever has happened.
-    match iter::successors(error.source(), |cause| (*cause).source()).last() {
-        Some(cause) => HttpError::new(kind, io::Error::other(format!("{error}: {cause}"))),
-        None => HttpError::new(kind, error),
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use std::error::Error;
 use object_store::path::Path;
 use object_store::signer::{Method, SignedUrlOptions};
 
-use super::{ANSWER_WITHIN, Cloud, part};
+use super::requests::IDLE_TIMEOUT;
+use super::{Cloud, part};
 use crate::store::StoreError;
 
 /// Tells the name of each, and what its upload is called.
@@ -18,12 +19,12 @@ pub(super) fn list(
 ) -> Result<(), StoreError> {
     let mut after = Vec::new();
     loop {
-        let (signer, client) = (cloud.signer.clone(), cloud.requests.client.clone());
+        let (signer, client) = (cloud.signer.clone(), cloud.requests.clone());
         let query = [("uploads", String::new()), ("prefix", format!("{}/", cloud.folder))];
         let query = SignedUrlOptions::new().with_query(query.into_iter().chain(after));
         let page = cloud.wait(async move {
             // The bucket itself.
-            let url = signer.signed_url_opts(Method::GET, &Path::default(), ANSWER_WITHIN, &query).await?;
+            let url = signer.signed_url_opts(Method::GET, &Path::default(), IDLE_TIMEOUT, &query).await?;
             // The address has the signature.
             let failed = |error: reqwest::Error| generic(error.without_url());
             let answer = client.get(url).send().await.map_err(failed)?;
