@@ -3,6 +3,7 @@
 mod admin;
 mod azure;
 mod crash;
+mod faults;
 mod policies;
 mod s3;
 mod sweep;

@@ -17,3 +17,14 @@ fn what_azure_keeps_is_read_after_a_crash() {
     assert_eq!(read(&weir, TOPIC, 35), (0..35).collect::<Vec<_>>());
     assert!(!weir.log().join("\n").contains(KEY));
 }
+
+#[test]
+fn a_missing_container_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(azure) = Azure::start(folder.path()) else { return };
+    let weir = azure.offload_to(keeps_everything(Home::new())).set("offload.to=azure://missing/weir").start();
+    publish(&weir, TOPIC, 0..15);
+    assert_eq!(trigger(&weir, TOPIC, last_ledger(&weir, TOPIC)).status, 204);
+    let error = until_ended(&weir, TOPIC)["lastError"].to_string();
+    assert!(error.contains("there is no such bucket or container") && error.contains("/missing/"), "{error}");
+}

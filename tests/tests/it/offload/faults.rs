@@ -1,0 +1,140 @@
+//! Slowdowns, time-outs, a proxy and a missing bucket, with a real S3 server.
+
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread;
+
+use parking_lot::Mutex;
+use weir_tests::s3::{KEY, S3, SECRET, offload_to};
+
+use super::*;
+
+/// What the front does with a request.
+enum Treat {
+    Forward,
+    SlowDown,
+    Ignore,
+    Disconnect,
+}
+
+/// A front for a server, which also works as an HTTP proxy. It ends with the process.
+struct Front {
+    address: SocketAddr,
+    /// The head of each upload so far, in lower case.
+    uploads: Arc<Mutex<Vec<String>>>,
+}
+
+impl Front {
+    /// `rule` is given the number of earlier uploads. Other requests are forwarded.
+    fn new(server: SocketAddr, rule: fn(usize) -> Treat) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let front = Self { address: listener.local_addr().unwrap(), uploads: Arc::default() };
+        let uploads = Arc::clone(&front.uploads);
+        thread::spawn(move || {
+            for client in listener.incoming().map_while(Result::ok) {
+                let uploads = Arc::clone(&uploads);
+                // A connection that fails concerns only its client.
+                thread::spawn(move || serve(&client, server, rule, &uploads).is_ok());
+            }
+        });
+        front
+    }
+}
+
+fn serve(
+    mut client: &TcpStream,
+    server: SocketAddr,
+    rule: fn(usize) -> Treat,
+    uploads: &Mutex<Vec<String>>,
+) -> io::Result<()> {
+    let mut input = BufReader::new(client);
+    let mut head = String::new();
+    while input.read_line(&mut head)? > 2 {}
+    let lower = head.to_lowercase();
+    let length = lower.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    input.read_exact(&mut body)?;
+    let mut treat = Treat::Forward;
+    if head.starts_with("PUT ") {
+        let mut uploads = uploads.lock();
+        treat = rule(uploads.len());
+        uploads.push(lower);
+    }
+    match treat {
+        Treat::Forward => {
+            let mut upstream = TcpStream::connect(server)?;
+            let head = head.replacen(&format!("http://{server}"), "", 1).replacen(
+                "\r\n",
+                "\r\nConnection: close\r\n",
+                1,
+            );
+            upstream.write_all(&[head.as_bytes(), &body].concat())?;
+            io::copy(&mut upstream, &mut client).map(drop)
+        }
+        Treat::SlowDown => {
+            client.write_all(b"HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+        }
+        Treat::Ignore => input.read_to_end(&mut body).map(drop),
+        Treat::Disconnect => Ok(()),
+    }
+}
+
+/// Offloads one ledger, and returns the status at the end.
+fn offload_one(weir: &Weir) -> Value {
+    publish(weir, TOPIC, 0..15);
+    assert_eq!(trigger(weir, TOPIC, last_ledger(weir, TOPIC)).status, 204);
+    until_ended(weir, TOPIC)
+}
+
+#[test]
+fn an_offload_outlasts_a_time_out_a_disconnect_and_a_slowdown() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(s3) = S3::start(folder.path()) else { return };
+    let front = Front::new(s3.address, |earlier| match earlier {
+        0 => Treat::Ignore,
+        1 => Treat::Disconnect,
+        2..7 => Treat::SlowDown,
+        _ => Treat::Forward,
+    });
+    let weir = offload_to(keeps_everything(Home::new()), front.address).env("AWS_TIMEOUT", "2s").start();
+    let ended = offload_one(&weir);
+    assert_eq!(ended["status"], "SUCCESS", "{ended}");
+    assert!(front.uploads.lock().len() >= 8);
+    assert_eq!(s3.objects().len(), 1);
+}
+
+#[test]
+fn the_credentials_file_and_its_client_options_are_used_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(s3) = S3::start(folder.path()) else { return };
+    let proxy = Front::new(s3.address, |_| Treat::Forward);
+    let home = offload_to(keeps_everything(Home::new()), s3.address);
+    let file = home.folder().join("credentials");
+    let text = format!(
+        "\u{feff}[default]\r\naws_access_key_id = {KEY}\r\n\r\naws_secret_access_key = {SECRET}  # archive\r\n\
+         AWS_PROXY_URL=http://{}\r\nAWS_USER_AGENT=archiver\r\n",
+        proxy.address
+    );
+    std::fs::write(&file, text).unwrap();
+    let home = home.set(&format!("offload.credentials-file={}", file.display()));
+    let home = home.env("AWS_SECRET_ACCESS_KEY", "another").env("AWS_SESSION_TOKEN", "another");
+
+    let refused = home.env("AWS_ALLOW_HTTP", "false").try_start().err().unwrap();
+    assert!(refused.log.contains("ALLOW_HTTP is false"), "{refused:?}");
+    let weir = refused.home.env("AWS_ALLOW_HTTP", "true").start();
+    let ended = offload_one(&weir);
+    assert_eq!(ended["status"], "SUCCESS", "{ended}");
+    let head = proxy.uploads.lock()[0].clone();
+    assert!(head.contains("user-agent: archiver") && !head.contains("x-amz-security-token"), "{head}");
+}
+
+#[test]
+fn a_missing_bucket_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some(s3) = S3::start(folder.path()) else { return };
+    let weir =
+        offload_to(keeps_everything(Home::new()), s3.address).set("offload.to=s3://missing/weir").start();
+    let error = offload_one(&weir)["lastError"].to_string();
+    assert!(error.contains("there is no such bucket") && error.contains("/missing/weir/"), "{error}");
+}

@@ -1,0 +1,146 @@
+//! Compatibility with release 2254e70: its data directory, configuration, flags, routes and metric names.
+//!
+//! The files in `tests/released` were written by that release and must not change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use weir_tests::java::{self, Received};
+use weir_tests::python;
+use weir_tests::weir::{Home, Weir};
+
+fn released(name: &str) -> PathBuf {
+    weir_tests::workspace().join(format!("tests/released/2254e70-{name}"))
+}
+
+/// Unpacks `data/` and `objects/`, and keeps retention from deleting them.
+fn released_home() -> Home {
+    let home = Home::new();
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xf"]).arg(released("data.tar.xz")).arg("-C").arg(home.folder());
+    assert!(tar.status().unwrap().success(), "tar and xz unpack the data directory");
+    let objects = format!("offload.to={}", home.folder().join("objects").display());
+    home.set(&objects)
+        .set("storage.retention-size=unlimited")
+        .set("storage.retention-time=unlimited")
+        .set("rocketmq.retention-time=unlimited")
+        .patient_with("demo.AcceptsEverything")
+}
+
+/// Each payload starts with its six-digit number.
+fn number(payload: &str) -> u32 {
+    payload[..6].parse().unwrap()
+}
+
+/// Consumes and acknowledges with the stock Python client, and checks that nothing else is left.
+#[track_caller]
+fn check_subscription(weir: &Weir, topic: &str, subscription: &str, expected: &[u32]) -> Option<()> {
+    let count = expected.len().to_string();
+    let consumer =
+        python::start("consume.py", &[&weir.service_url(), topic, subscription, "--count", &count])?;
+    assert_eq!(consumer.json()["subscribed"], true);
+    let mut numbers: Vec<u32> =
+        expected.iter().map(|_| number(consumer.json()["payload"].as_str().unwrap())).collect();
+    assert_eq!(consumer.rest(), Vec::<Value>::new());
+    let mut partitions = vec![topic.to_owned()];
+    if topic == "parts" {
+        numbers.sort_unstable();
+        partitions = (0..3).map(|index| format!("{topic}-partition-{index}")).collect();
+    }
+    assert_eq!(numbers, expected, "{subscription} of {topic}");
+    for partition in partitions {
+        weir.wait_for_backlog(&format!("public/default/{partition}"), subscription, 0);
+    }
+    Some(())
+}
+
+#[test]
+fn pulsar_topics_and_subscriptions_open_whole() {
+    // The first start may convert the store; the second reads what it wrote.
+    let weir = released_home().start().kill().start();
+    let topics = "/admin/v2/persistent/public/default";
+    assert_eq!(weir.get(&format!("{topics}/orders/properties")), json!({ "env": "prod" }));
+    assert_eq!(weir.get(&format!("{topics}/orders/internalStats"))["ledgers"][0]["offloaded"], true);
+    assert_eq!(weir.get(&format!("{topics}/parts/partitions"))["partitions"], 3);
+    for (topic, subscription, expected) in [
+        ("orders", "new", Vec::from_iter(0..300)),
+        ("orders", "half", (1..300).step_by(2).collect()),
+        ("orders", "large", (200..300).collect()),
+        ("parts", "new", (0..3000).collect()),
+    ] {
+        let Some(()) = check_subscription(&weir, topic, subscription, &expected) else { return };
+    }
+    let accepted = &weir.extension("demo.AcceptsEverything").unwrap()["counts"]["accepted"];
+    assert!(accepted.as_u64().unwrap() >= 3000, "the uploaded component is still bound: {accepted}");
+}
+
+#[test]
+fn a_rocketmq_group_keeps_its_offset_and_its_class() {
+    let weir = released_home().start();
+    let numbers =
+        |received: Vec<Received>| Vec::from_iter(received.iter().map(|message| number(&message.body)));
+    let Some(by_tag) = java::consume(&weir, "5.4.0", &["T", "g", "TAG", "*"]) else { return };
+    assert_eq!(numbers(java::receive_all(&by_tag, 60)), Vec::from_iter(40..100));
+    drop(by_tag);
+
+    // This version uploads no class, and a broadcasting consumer starts at the first message.
+    let by_class = java::consume(&weir, "5.4.0", &["T", "g", "CLASS", "my.Class", "broadcast"]).unwrap();
+    assert_eq!(numbers(java::receive_all(&by_class, 10)), Vec::from_iter(0..10));
+    java::produce(&weir, "5.4.0", "T", "one", &["Tag\t000100\tn=0".to_owned()]).unwrap();
+    assert_eq!(numbers(java::receive_all(&by_class, 1)), [100], "none in between has passed");
+}
+
+/// Every value of `released` is in `now`.
+#[track_caller]
+fn check_contains(now: &toml::Value, released: &toml::Value, key: &str) {
+    let Some(table) = released.as_table() else { return assert_eq!(now, released, "{key}") };
+    for (name, value) in table {
+        let now = now.get(name).unwrap_or_else(|| panic!("{key}.{name} is missing"));
+        check_contains(now, value, &format!("{key}.{name}"));
+    }
+}
+
+#[test]
+fn the_configuration_flags_routes_and_metrics_still_exist() {
+    let weir = Home::new().start();
+    let print = |arguments: &[&str]| {
+        let output = weir.command(arguments);
+        assert!(output.status.success(), "weir {arguments:?}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let file = released("config.toml");
+    let now = toml::from_str(&print(&["config", "print", "--config", file.to_str().unwrap()])).unwrap();
+    check_contains(&now, &toml::from_str(&std::fs::read_to_string(file).unwrap()).unwrap(), "");
+
+    let surface: BTreeMap<String, Vec<String>> =
+        serde_json::from_slice(&std::fs::read(released("surface.json")).unwrap()).unwrap();
+    let mut helps = BTreeMap::new();
+    for flag in &surface["flags"] {
+        let (command, name) = flag.rsplit_once(' ').unwrap_or(("", flag));
+        let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
+        let help = helps.entry(command).or_insert_with(|| print(&arguments));
+        assert!(
+            help.split(|c: char| !c.is_alphanumeric() && c != '-').any(|word| word == name),
+            "weir {flag}"
+        );
+    }
+
+    let mut routes = BTreeSet::new();
+    for (path, methods) in weir.get("/openapi.json")["paths"].as_object().unwrap() {
+        let path: Vec<&str> =
+            path.split('/').map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
+        let methods = methods.as_object().unwrap().keys();
+        routes.extend(methods.map(|method| format!("{} {}", method.to_uppercase(), path.join("/"))));
+    }
+    for route in &surface["routes"] {
+        assert!(routes.contains(route), "{route}");
+    }
+
+    let metrics = weir.try_call("GET", "/metrics", &[("Accept", "application/openmetrics-text")], b"");
+    let metrics = metrics.unwrap().ok().to_string();
+    for name in &surface["metrics"] {
+        assert!(metrics.contains(&format!("# TYPE {name} ")), "{name}");
+    }
+}
