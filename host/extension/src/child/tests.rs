@@ -146,3 +146,16 @@ fn what_leaves_a_childs_group_is_not_waited_for() {
     assert_eq!(ended.status.code(), Some(7));
     kill_process(pid_of(&ended), Signal::KILL).unwrap();
 }
+
+/// The child shares one processor with a loop that has seventy times its weight.
+#[test]
+fn a_child_that_waits_for_a_processor_is_starved_and_not_late() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap();
+    let pin = format!("taskset -c {}", allowed.trim().split([',', '-']).next().unwrap());
+    let script = format!("{pin} cat /dev/zero > /dev/null & exec {pin} nice -n 19 cat /dev/zero > /dev/null");
+    let (timeout, starved_after) = (Duration::from_millis(700), Some(Duration::from_millis(1500)));
+    let errand =
+        Errand { task: Task::Winch, input: b"", keep_at: None, timeout, starved_after, max_output: 0 };
+    assert_eq!(run(&shell(&script), &errand, &Ender::default()).unwrap().by, End::Starved);
+}
