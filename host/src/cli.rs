@@ -131,7 +131,7 @@ pub(crate) fn main() -> ExitCode {
         Ok(cli) => cli,
         // Wrong usage, with exit code 2; or what was asked for was help, with 0.
         Err(error) if error.use_stderr() && asks_for_json() => return output::wrong_usage(&error),
-        Err(error) => error.exit(),
+        Err(error) => output::escape_arguments(error).exit(),
     };
     let asks = !matches!(
         command,

@@ -18,7 +18,7 @@ impl FromRequest<Arc<Admin>> for NoBody {
     async fn from_request(request: Request, admin: &Arc<Admin>) -> Result<Self, Refusal> {
         let Sent(body) = Sent::from_request(request, admin).await?;
         let is_blank = |json: Value| json.is_null() || json == "" || json == Value::Object(Map::new());
-        match body.trim_ascii().is_empty() || serde_json::from_slice(&body).is_ok_and(is_blank) {
+        match body.trim_ascii().is_empty() || weir_text::json::from_slice(&body).is_ok_and(is_blank) {
             true => Ok(Self),
             false => Err(Refusal::bad_request("this call takes no body; its options are query parameters")),
         }

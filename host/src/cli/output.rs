@@ -2,11 +2,13 @@
 //!
 //! Every function here but [`write()`] escapes its text, so that names and properties cannot forge a line or command the terminal.
 
+use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 use weir_units::LAST_MOMENT;
 
+use clap::error::{ContextKind, ContextValue};
 use serde::Serialize;
 use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr as _;
@@ -75,6 +77,20 @@ pub(super) fn wrong_usage(error: &clap::Error) -> ExitCode {
     let usage = paragraphs.find_map(|text| text.strip_prefix("Usage: ").map(str::to_owned));
     error_as_json(&json!({ "error": said.trim_start_matches("error: "), "usage": usage }));
     ExitCode::from(2)
+}
+
+/// Escapes the arguments that a usage error quotes: a script may have passed on a client's name.
+pub(super) fn escape_arguments(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && let Cow::Owned(escaped) = escape(text)
+        {
+            error.insert(kind, ContextValue::String(escaped));
+            // The suggestion repeats the argument.
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    error
 }
 
 fn error_as_json(value: &Value) {

@@ -106,7 +106,7 @@ impl Produce {
         sent: &mut u64,
         progress: &ProgressBar,
     ) -> anyhow::Result<()> {
-        let mut ended = false;
+        let (mut ended, mut has_blank) = (false, false);
         while !(ended && answers.is_empty()) {
             let full = answers.len() >= MOST_UNANSWERED;
             let oldest = async {
@@ -126,8 +126,14 @@ impl Produce {
                     None => ended = true,
                     Some((number, line)) => {
                         let line = line.context("the input cannot be read")?;
-                        if self.json && line.trim().is_empty() {
-                            continue;
+                        if line.trim().is_empty() {
+                            if self.json {
+                                continue;
+                            }
+                            if !std::mem::replace(&mut has_blank, true) {
+                                let note = format!("line {number} is blank; blank lines are sent as messages too");
+                                progress.suspend(|| output::note(&note));
+                            }
                         }
                         let message = self.message(&line).with_context(|| format!("line {number}"))?;
                         let receipt = producer.enqueue(message).await?;
@@ -179,7 +185,11 @@ impl Produce {
             }
             let read: Line = serde_json::from_str(line).map_err(|error| {
                 // The line of the input has been told: this one is always the first.
-                not_a_message(&error.to_string().replace(" at line 1 column ", ", at character "))
+                let reason = error.to_string().replace(" at line 1 column ", ", at character ");
+                match weir_text::json::hint(line, &error) {
+                    Some(hint) => not_a_message(&format!("{reason}: {hint}")),
+                    None => not_a_message(&reason),
+                }
             })?;
             properties.extend(read.properties);
             key = read.key.or(key);

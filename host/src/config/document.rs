@@ -19,8 +19,16 @@ pub(super) struct Lines(BTreeMap<String, usize>);
 pub(super) fn toml_of(text: &str) -> Result<(Table, Lines), Vec<(usize, String)>> {
     let line_at =
         |at: usize| 1 + text.as_bytes()[..at.min(text.len())].iter().filter(|b| **b == b'\n').count();
-    let told =
-        |error: &Error| (line_at(error.span().map_or(0, |span| span.start)), one_line(error.message()));
+    let told = |error: &Error| {
+        let span = error.span().unwrap_or_default();
+        let mut reason = one_line(error.message());
+        // A no-break space or a typographic quote looks right in an editor.
+        if let Some(c) = text.get(span.start..).and_then(|rest| rest.chars().next()).filter(|c| !c.is_ascii())
+        {
+            reason.push_str(&format!(" (found U+{:04X}, which is not ASCII)", u32::from(c)));
+        }
+        (line_at(span.start), reason)
+    };
     let (table, errors) = DeTable::parse_recoverable(text);
     if !errors.is_empty() {
         let mut found: Vec<_> = errors.iter().map(told).collect();
@@ -87,7 +95,20 @@ pub(super) fn dotted(path: &[String]) -> String {
 
 /// Reads a configuration.
 pub(super) fn parse(table: &Table) -> Result<Config, Error> {
+    // In an extension's configuration, which is JSON, they would become null.
+    if table.values().any(has_non_finite) {
+        return Err(serde::de::Error::custom("nan and inf are not supported; expected a finite number"));
+    }
     table.clone().try_into()
+}
+
+fn has_non_finite(value: &Value) -> bool {
+    match value {
+        Value::Float(number) => !number.is_finite(),
+        Value::Array(items) => items.iter().any(has_non_finite),
+        Value::Table(table) => table.values().any(has_non_finite),
+        _ => false,
+    }
 }
 
 /// Takes out of `table` each value that cannot be read; gives their keys, and why, in their order.

@@ -527,6 +527,12 @@ fn what_is_no_toml_is_told_with_its_lines() {
         &["line 2 is no TOML", "line 4 is no TOML"],
     );
     refused("[limits]\nconnections = 99999999999999999999\n", &[], &["line 2"]);
+    refused("[limits]\nconnections\u{a0}= 5\n", &[], &["line 2 is no TOML", "found U+00A0"]);
+    refused(
+        "[extensions.'demo.A']\nconfig = { a = [nan] }",
+        &[],
+        &["line 2", "nan and inf are not supported"],
+    );
     refused("listen = 5", &[], &["line 1: listen cannot be used: invalid type: integer `5`, expected keys"]);
 }
 

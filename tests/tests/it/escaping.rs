@@ -77,6 +77,8 @@ fn commands_and_logs_print_names_as_text() {
             (&["topic", "stats", TOPIC], ESCAPED),
             (&["filter", "list"], ESCAPED),
             (&["message", "why", TOPIC, "0:0", "-s", SUBSCRIPTION], ESCAPED),
+            (&["topic", "stats", &format!("a/{SUBSCRIPTION}")], ESCAPED),
+            (&["topic", "stats", &format!("--{SUBSCRIPTION}")], ESCAPED),
             // The subscription is exclusive, so this is refused.
             (&["consume", TOPIC, "-s", SUBSCRIPTION], "weir: "),
             (&["message", "why", TOPIC, "0:0", "-s", &format!("no {SUBSCRIPTION}")], "forged"),

@@ -77,6 +77,7 @@ fn produce_sends_what_was_typed() {
         succeeded(with_file(&weir, PRODUCE, &bytes));
         assert_eq!(expected.map(|_| consumer.json()["payload"].clone()), expected);
     }
-    succeeded(with_file(&weir, &["produce", "lines", "--file"], b"\xef\xbb\xbfa\r\n\r\nb\r\n"));
+    let plain = with_file(&weir, &["produce", "lines", "--file"], b"\xef\xbb\xbfa\r\n\r\nb\r\n");
+    assert!(plain.stderr.starts_with(b"weir: line 2 is blank"), "{plain:?}");
     assert_eq!([(); 3].map(|()| consumer.json()["payload"].clone()), ["a", "", "b"]);
 }

@@ -191,6 +191,9 @@ impl Address {
         if !is_document && value.contains(weir_text::needs_escape) {
             return Err(format!("{name} holds a line break or another invisible character"));
         }
+        if name == "AWS_ACCESS_KEY_ID" && !value.is_ascii() {
+            return Err(format!("{name} holds a character that is not ASCII"));
+        }
         let mut head = Vec::new();
         // A file that cannot be read is reported when it is used.
         if FILES.contains(&name.as_str())
@@ -278,6 +281,12 @@ pub(super) mod tests {
             ),
             ("s3://b", KEYS, Some(""), "the file sets no variable that s3://b reads"),
             ("s3://b", "AWS_ACCESS_KEY_ID=a\nb", None, "AWS_ACCESS_KEY_ID holds a line break"),
+            (
+                "s3://b",
+                "AWS_ACCESS_KEY_ID=ＩＤ",
+                None,
+                "AWS_ACCESS_KEY_ID holds a character that is not ASCII",
+            ),
             ("azure://c", "AZURE_STORAGE_CONNECTION_STRING=s", None, "connection strings are not supported"),
             ("gs://b", &marked, None, "has a byte order mark"),
         ] {
