@@ -21,7 +21,7 @@ pub(super) fn init(log: &Log) -> anyhow::Result<()> {
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(super::watched());
     match log.format {
         LogFormat::Text => {
-            subscriber.with_target(false).fmt_fields(TextFields).with_writer(io::stderr).init()
+            subscriber.with_target(false).fmt_fields(TextFields).with_writer(io::stderr).init();
         }
         LogFormat::Json => subscriber.json().with_writer(|| JsonWriter).init(),
     }

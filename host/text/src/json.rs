@@ -4,7 +4,7 @@ use serde::de::{DeserializeOwned, Error as _};
 
 use crate::decode;
 
-/// Parses a document in any encoding that [`decode`](crate::decode()) reads.
+/// Parses a document in any encoding that `decode` reads.
 ///
 /// # Errors
 /// When it is not text or not a `T`, or holds an integer beyond 64 bits, which would be rounded.

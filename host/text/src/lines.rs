@@ -4,7 +4,7 @@ use std::io::{self, BufRead};
 
 use crate::decode::{BYTE_ORDER_MARK, Encoding, TextError};
 
-/// An iterator over lines without their LF or CRLF, in any encoding that [`decode`](crate::decode()) reads.
+/// An iterator over lines without their LF or CRLF, in any encoding that `decode` reads.
 ///
 /// A byte order mark is removed from every line, because concatenated files have one each.
 #[derive(Debug)]
