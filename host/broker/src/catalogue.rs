@@ -297,7 +297,7 @@ impl Catalogue {
         properties: BTreeMap<String, String>,
     ) -> Result<(), BrokerError> {
         check_properties(&properties)?;
-        let n = self.check_partitions(partitions)?;
+        let n = self.check_partitions(name, partitions)?;
         self.check_new(name)?;
         let (ids, partitioned) = (self.records.new_topic_ids(n)?.into(), partitions.is_some());
         self.put(name, TopicRecord { ids, partitioned, properties: properties.into(), only_in_use: false })
@@ -359,7 +359,7 @@ impl Catalogue {
         }
     }
 
-    fn check_partitions(&self, partitions: Option<u32>) -> Result<u32, BrokerError> {
+    fn check_partitions(&self, base: &TopicName, partitions: Option<u32>) -> Result<u32, BrokerError> {
         match partitions {
             None => Ok(1),
             Some(0) => Err(BrokerError::Invalid("Number of partitions should be more than 0".to_owned())),
@@ -367,7 +367,11 @@ impl Catalogue {
                 "a topic may have {} partitions, {n} were asked for",
                 self.max_partitions
             ))),
-            Some(n) => Ok(n),
+            Some(n) => {
+                // Clients address partitions by name, so the longest of those names must be valid too.
+                TopicName::new(base.with_partition(n - 1).as_str())?;
+                Ok(n)
+            }
         }
     }
 
@@ -388,7 +392,7 @@ impl Catalogue {
         let Some(now) = record.partitions() else {
             return Err(BrokerError::NotAllowed(format!("Topic {base} is not the partitioned topic.")));
         };
-        self.check_partitions(Some(partitions))?;
+        self.check_partitions(base, Some(partitions))?;
         if partitions < now {
             let reason = format!("topic {base} has {now} partitions and cannot have fewer");
             return Err(BrokerError::Invalid(reason));

@@ -53,6 +53,19 @@ pub struct NameError {
     pub text: String,
     /// What is wrong with it and what would be right.
     pub reason: String,
+    /// Whether the cause is [`MAX_NAME_BYTES`]. Protocols report that with a code of its own.
+    pub is_too_long: bool,
+}
+
+impl NameError {
+    fn malformed(what: &'static str, text: &str, reason: String) -> Self {
+        Self { what, text: cut(text), reason, is_too_long: false }
+    }
+
+    fn too_long(what: &'static str, text: &str) -> Self {
+        let reason = format!("longer than {MAX_NAME_BYTES} bytes");
+        Self { what, text: cut(text), reason, is_too_long: true }
+    }
 }
 
 const PARTITION: &str = "-partition-";
@@ -63,7 +76,11 @@ impl NamespaceName {
     /// # Errors
     /// When there are not two parts, or a part is empty or has another character.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        let refuse = |reason: String| Err(NameError { what: "namespace", text: cut(text), reason });
+        // First, because the other errors quote parts of the text.
+        if text.len() > MAX_NAME_BYTES {
+            return Err(NameError::too_long("namespace", text));
+        }
+        let refuse = |reason: String| Err(NameError::malformed("namespace", text, reason));
         let mut parts = text.split('/');
         let (Some(tenant), Some(namespace), None) = (parts.next(), parts.next(), parts.next()) else {
             return refuse("expected tenant/namespace".into());
@@ -72,9 +89,6 @@ impl NamespaceName {
             if let Some(reason) = bad_part(part) {
                 return refuse(reason);
             }
-        }
-        if text.len() > MAX_NAME_BYTES {
-            return refuse(format!("longer than {MAX_NAME_BYTES} bytes"));
         }
         Ok(Self(text.into()))
     }
@@ -103,7 +117,11 @@ impl TopicName {
     /// [names of their own](NamespaceName::new), or when the local part is empty, holds a control
     /// character, or is too long.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        let refuse = |reason: String| Err(NameError { what: "topic", text: cut(text), reason });
+        // First, because the other errors quote parts of the text.
+        if text.len() > MAX_NAME_BYTES {
+            return Err(NameError::too_long("topic", text));
+        }
+        let refuse = |reason: String| Err(NameError::malformed("topic", text, reason));
         let (domain, rest) = if let Some(rest) = text.strip_prefix("persistent://") {
             (Domain::Persistent, rest)
         } else if let Some(rest) = text.strip_prefix("non-persistent://") {
@@ -137,7 +155,7 @@ impl TopicName {
             false => format!("{}://{tenant}/{namespace}/{local}", domain.as_str()).into(),
         };
         if full.len() > MAX_NAME_BYTES {
-            return refuse(format!("longer than {MAX_NAME_BYTES} bytes"));
+            return Err(NameError::too_long("topic", text));
         }
         Ok(Self(full))
     }
