@@ -53,7 +53,7 @@ pub use policies::{PolicyOf, TopicPolicy, TopicRule};
 pub use producer::{Producer, Published};
 pub use quarantine::MAX_QUARANTINE_PAGE;
 pub use retention::{Retention, RetentionPolicy};
-pub use schemas::TopicSchema;
+pub use schemas::{MAX_DEFINITION, TopicSchema};
 pub use stats::{
     ConsumerStats, FilterStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
 };

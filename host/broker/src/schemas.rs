@@ -66,18 +66,35 @@ impl Schemas {
 
     /// Those that a topic has, oldest first, and the number of the next one.
     fn read(&self, topic: &TopicName) -> Result<(Vec<TopicSchema>, u64), BrokerError> {
-        let prefix = prefix(topic);
-        let (mut known, mut next) = (Vec::new(), 0);
-        self.records.visit(SCHEMAS, &prefix, |key, Row { since, schema }| {
-            let version = u64::from_str_radix(&key[prefix.len()..], 16).unwrap_or(next);
-            next = version + 1;
-            match schema {
-                Some(schema) => known.push(TopicSchema { version, since, schema }),
-                None => known.clear(),
-            }
-            Ok::<_, BrokerError>(())
+        let mut known = Vec::new();
+        let next = self.visit(topic, |version, Row { since, schema }| match schema {
+            Some(schema) => known.push(TopicSchema { version, since, schema }),
+            None => known.clear(),
         })?;
         Ok((known, next))
+    }
+
+    /// Returns one version, or the latest. Holds one definition in memory at a time.
+    fn read_one(&self, topic: &TopicName, wanted: Option<u64>) -> Result<Option<TopicSchema>, BrokerError> {
+        let mut found = None;
+        self.visit(topic, |version, Row { since, schema }| match schema {
+            Some(_) if wanted.is_some_and(|wanted| wanted != version) => {}
+            schema => found = schema.map(|schema| TopicSchema { version, since, schema }),
+        })?;
+        Ok(found)
+    }
+
+    /// Visits a topic's rows, oldest first, and returns the next free version.
+    fn visit(&self, topic: &TopicName, mut visit: impl FnMut(u64, Row)) -> Result<u64, BrokerError> {
+        let prefix = prefix(topic);
+        let mut next = 0;
+        self.records.visit(SCHEMAS, &prefix, |key, row: Row| {
+            let version = u64::from_str_radix(&key[prefix.len()..], 16).unwrap_or(next);
+            next = version + 1;
+            visit(version, row);
+            Ok::<_, BrokerError>(())
+        })?;
+        Ok(next)
     }
 
     fn write(&self, topic: &TopicName, version: u64, schema: Option<&Schema>) -> Result<(), BrokerError> {
@@ -217,6 +234,19 @@ impl Broker {
     pub async fn schemas(self: &Arc<Self>, topic: &TopicName) -> Result<Vec<TopicSchema>, BrokerError> {
         let topic = topic.clone();
         self.with_schemas(move |broker| Ok(broker.engine().schemas.read(&topic)?.0)).await
+    }
+
+    /// Returns one version of a topic's schema, or the latest if `version` is `None`.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn schema(
+        self: &Arc<Self>,
+        topic: &TopicName,
+        version: Option<u64>,
+    ) -> Result<Option<TopicSchema>, BrokerError> {
+        let topic = topic.clone();
+        self.with_schemas(move |broker| broker.engine().schemas.read_one(&topic, version)).await
     }
 
     /// Adds a schema to a topic, which need not be there yet; gives back its version.

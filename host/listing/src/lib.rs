@@ -20,7 +20,10 @@ mod topics;
 pub use config::{Config, MAX_OWN_NAME_BYTES, MAX_OWN_NAMES, MAX_PAGE};
 pub use hash::topic_list_hash;
 pub use index::Index;
-pub use listing::{Answer, Client, ListError, ListUpdate, Listing, Query, Rule, Watch, WatchRequest};
+pub use listing::{
+    Answer, ChangeSignal, Client, ListChange, ListError, ListUpdate, Listing, PreparedListing, Query, Rule,
+    Watch, WatchRequest,
+};
 pub use names::Names;
 pub use properties::Properties;
 pub use property_equality::property_equality;

@@ -29,7 +29,7 @@ use watching::Watches;
 
 pub use clients::{Client, Rule};
 pub use error::ListError;
-pub use watching::{ListUpdate, Watch, WatchRequest};
+pub use watching::{ChangeSignal, ListChange, ListUpdate, Watch, WatchRequest};
 
 /// Up to this many names are gone through on the caller's thread, in some 50 µs; more are handed to a blocking
 /// one. A name that a pattern's engine has to look at counts as several.
@@ -66,6 +66,24 @@ pub struct Answer {
     pub hash: String,
     /// The client's hash is not this one.
     pub changed: bool,
+}
+
+/// A listing whose lister has answered. It takes none of `listing.memory` until [`answer`](Self::answer) is called.
+pub struct PreparedListing {
+    inner: Arc<Inner>,
+    listed: Arc<Listed>,
+    pattern: Option<Pattern>,
+    hash: Option<String>,
+}
+
+impl PreparedListing {
+    /// Applies the pattern, waits for memory, and copies the names.
+    ///
+    /// # Errors
+    /// When the list is too large, or no memory becomes free in time.
+    pub async fn answer(self) -> Result<Answer, ListError> {
+        self.inner.answer(self.listed, self.pattern, self.hash, &self.inner.room).await
+    }
 }
 
 /// Answers listings with the lister that the configuration names. Cheap to clone.
@@ -154,9 +172,20 @@ impl Listing {
     /// Outside of a tokio runtime.
     pub async fn list(&self, query: Query) -> Result<Answer, ListError> {
         self.inner.check(&query.request)?;
-        let pattern = self.inner.pattern(query.pattern.as_deref())?;
-        let listed = self.inner.listed(query.request, pattern.as_ref()).await?;
-        self.inner.answer(listed, pattern, query.hash, &self.inner.room).await
+        self.prepare(query, None).await?.answer().await
+    }
+
+    /// `named` is the topic that the query asks for by name; the lister is not called for it.
+    async fn prepare(&self, query: Query, named: Option<String>) -> Result<PreparedListing, ListError> {
+        let Query { request, pattern, hash } = query;
+        let (listed, pattern) = match named {
+            Some(name) => (self.inner.named(request, name).await?, None),
+            None => {
+                let pattern = pattern.map_or(Ok(None), |text| self.inner.pattern(&text))?;
+                (self.inner.listed(request, pattern.as_ref()).await?, pattern)
+            }
+        };
+        Ok(PreparedListing { inner: Arc::clone(&self.inner), listed, pattern, hash })
     }
 
     /// All topics of a namespace, those of the broker's own among them, whatever the lister in force would show, or if
@@ -203,21 +232,34 @@ impl Listing {
         client: &Client,
         query: Query,
     ) -> impl Future<Output = Result<Answer, ListError>> + Send + use<> {
+        let prepared = self.prepare_for(client, query);
+        async move { prepared.await?.answer().await }
+    }
+
+    /// The first half of [`list_for`](Self::list_for), for callers that decide when the answer may take memory.
+    ///
+    /// # Errors
+    /// As `list_for`.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime, when it is awaited.
+    pub fn prepare_for(
+        &self,
+        client: &Client,
+        query: Query,
+    ) -> impl Future<Output = Result<PreparedListing, ListError>> + Send + use<> {
         let config = &self.inner.config;
         let named = clients::named_topic(&query);
         // What is refused is not remembered.
-        let query = self.inner.check(&query.request).map(|()| match named {
-            Some(_) => query,
+        let query = self.inner.check(&query.request).map(|()| match &named {
+            Some(name) => {
+                self.inner.clients.asks_by_name(client, name);
+                query
+            }
             None => self.inner.clients.asks(&config.rules, client, query, config.pattern_max_length),
         });
         let this = self.clone();
-        async move {
-            let query = query?;
-            match named {
-                Some(name) => this.inner.partitions(query.request, name, query.hash).await,
-                None => this.list(query).await,
-            }
-        }
+        async move { this.prepare(query?, named).await }
     }
 
     /// Notes that a client asks where a topic is; what it has sent may be a pattern that it is going to watch.
@@ -244,6 +286,16 @@ impl Listing {
         let rules = &self.inner.config.rules;
         let request = self.inner.clients.watches(rules, client, namespace, pattern)?;
         self.watch(request).await
+    }
+
+    /// Returns a signal for changes that may alter any list of a namespace.
+    pub fn changes(&self, namespace: &NamespaceName) -> ChangeSignal {
+        ChangeSignal::new(self.inner.index.changes(namespace), self.inner.lister_changes.subscribe())
+    }
+
+    /// Whether an answer is waiting for `listing.memory`.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.inner.room.has_waiters()
     }
 
     /// Room for so many bytes in the memory that all answers share, for a copy of a list that is watched; dropped, it
@@ -315,17 +367,11 @@ impl Inner {
         }
     }
 
-    /// The answer to who names one topic, with or without its domain.
-    async fn partitions(
-        self: &Arc<Self>,
-        request: ListRequest,
-        name: String,
-        known_hash: Option<String>,
-    ) -> Result<Answer, ListError> {
-        let inner = Arc::clone(self);
-        let find = move || Arc::new(Listed::one(inner.index.view(&request.namespace, request.mode), &name));
-        let listed = self.lister.off_thread(find).await.ok_or(ListError::Stopped)?;
-        self.answer(listed, None, known_hash, &self.room).await
+    /// Finds one topic by its name, with or without its domain.
+    async fn named(&self, request: ListRequest, name: String) -> Result<Arc<Listed>, ListError> {
+        let index = Arc::clone(&self.index);
+        let find = move || Arc::new(Listed::one(index.view(&request.namespace, request.mode), &name));
+        self.lister.off_thread(find).await.ok_or(ListError::Stopped)
     }
 
     /// Makes one client's answer of an asking's: on this thread if it is a short one.
@@ -393,9 +439,9 @@ impl Inner {
     }
 
     /// The pattern to apply; none if the client is to do it.
-    fn pattern(&self, text: Option<&str>) -> Result<Option<Pattern>, ListError> {
-        let Some(text) = text.filter(|_| self.config.evaluate_patterns) else { return Ok(None) };
-        if text.encode_utf16().nth(self.config.pattern_max_length).is_some() {
+    fn pattern(&self, text: &str) -> Result<Option<Pattern>, ListError> {
+        if !self.config.evaluate_patterns || text.encode_utf16().nth(self.config.pattern_max_length).is_some()
+        {
             return Ok(None);
         }
         match Pattern::new(text) {

@@ -2,11 +2,11 @@
 //!
 //! Clients that send none with a listing (C++, Python, Go, Rust) are given those of a configured rule. A watch has
 //! no properties on the wire at all: it takes those that its client has sent with the listing of the same
-//! namespace and pattern, or the rule's. Where that is not certain the watch is refused, and the client asks now
-//! and then, as it did before there were watches. So it is after every new connection: a client that had a watch
-//! begins it anew without a listing, is refused, lists, and has its watch with the next try.
+//! namespace and pattern, or the rule's. After a reconnect a client watches without listing first. If its version
+//! cannot send properties, it has none. Otherwise they are unknown until it lists, and that is an error here.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,18 @@ pub struct Client {
     pub version: String,
 }
 
+impl Client {
+    /// Whether this client library sends properties with listings: Java from 4.2.0 (PIP-452), and weir's own.
+    pub fn can_send_properties(&self) -> bool {
+        if let Some(version) = self.version.strip_prefix("weir-") {
+            return version.starts_with(|first: char| first.is_ascii_digit());
+        }
+        let Some(version) = self.version.strip_prefix("Pulsar-Java-v") else { return false };
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
+        (numbers.next(), numbers.next()) >= (Some(4), Some(2))
+    }
+}
+
 /// The most lists that are remembered of one connection, and the most bytes of their properties and patterns.
 const MOST_LISTS: usize = 64;
 const MOST_BYTES: usize = 64 << 10;
@@ -61,6 +73,9 @@ pub(super) struct Clients {
 struct Remembered {
     client: Client,
     lists: HashMap<(NamespaceName, String), Sent>,
+    /// Digests of the topics that it last asked for by name. They are not in `lists`, because Java asks for every
+    /// partitioned topic in this way.
+    named: VecDeque<u64>,
     /// Properties of its subscriptions.
     subscriptions: BTreeSet<Properties>,
     /// Of lists and subscriptions.
@@ -107,7 +122,11 @@ const QUOTED: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{'
 /// Source: Pulsar `PulsarClientImpl.getPartitionsForTopic`. The wire of 4.2.4 has the name as RE2 quotes it, `^a\.b$`;
 /// Java's own way is `^\Qa.b\E$`.
 pub(super) fn named_topic(query: &Query) -> Option<String> {
-    let pattern = query.pattern.as_deref().filter(|_| query.request.properties.is_empty())?;
+    quoted_name(query.pattern.as_deref().filter(|_| query.request.properties.is_empty())?)
+}
+
+/// Returns the name that a pattern quotes, if the pattern is nothing but that name between `^` and `$`.
+pub(super) fn quoted_name(pattern: &str) -> Option<String> {
     let quoted = pattern.strip_prefix('^')?.strip_suffix('$')?;
     if let Some(name) = quoted.strip_prefix(r"\Q").and_then(|rest| rest.strip_suffix(r"\E")) {
         return (!name.contains(r"\E")).then(|| name.to_owned());
@@ -123,6 +142,12 @@ pub(super) fn named_topic(query: &Query) -> Option<String> {
     Some(name)
 }
 
+fn digest(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
+}
+
 /// How many bytes properties have.
 fn bytes(properties: &Properties) -> usize {
     properties.iter().map(|(key, value)| key.len() + value.len()).sum()
@@ -133,6 +158,7 @@ impl Remembered {
         Self {
             client: client.clone(),
             lists: HashMap::new(),
+            named: VecDeque::new(),
             subscriptions: BTreeSet::new(),
             bytes: 0,
             is_full: false,
@@ -223,6 +249,16 @@ impl Clients {
         Query { request: ListRequest { properties, ..request }, pattern, hash }
     }
 
+    /// Notes that a client lists one topic by its name, without properties. It may watch the same pattern next.
+    pub(super) fn asks_by_name(&self, client: &Client, name: &str) {
+        let mut connections = self.connections.lock();
+        let remembered = connections.entry(client.connection).or_insert_with(|| Remembered::new(client));
+        if remembered.named.len() == MOST_LISTS {
+            remembered.named.pop_front();
+        }
+        remembered.named.push_back(digest(name));
+    }
+
     /// Notes that a client asks where a topic is, if that may be a pattern: a Java client does so before it watches,
     /// by the connection that it lists by.
     ///
@@ -266,27 +302,46 @@ impl Clients {
         pattern: String,
     ) -> Result<WatchRequest, ListError> {
         let list = (namespace, pattern);
-        let sent = self.sent(client, &list)?;
+        let name = quoted_name(&list.1);
+        let sent = match self.sent(client, &list, name.as_deref().map(digest)) {
+            Err(ListError::UnlistedWatch { .. }) if !client.can_send_properties() => Properties::new(),
+            sent => sent?,
+        };
         let (namespace, pattern) = list;
-        let properties = self.given(rules, client, &namespace, sent);
+        // No rule applies to a listing by name either.
+        let properties = if name.is_some() { sent } else { self.given(rules, client, &namespace, sent) };
         Ok(WatchRequest { request: ListRequest { namespace, mode: Mode::Persistent, properties }, pattern })
     }
 
     /// What the client sent with listings of this namespace and pattern: by this connection, or else by others
-    /// of the same machine and version.
+    /// of the same machine and version. `name` is the digest of the name that the pattern quotes, if it quotes one.
     ///
     /// # Errors
     /// When that is not one thing; or nothing, which a client that has only connected anew may have, too.
-    fn sent(&self, client: &Client, list: &(NamespaceName, String)) -> Result<Properties, ListError> {
+    fn sent(
+        &self,
+        client: &Client,
+        list: &(NamespaceName, String),
+        name: Option<u64>,
+    ) -> Result<Properties, ListError> {
         let pattern = super::cut(&list.1);
+        let without_properties = Sent::Always(Properties::new());
         let connections = self.connections.lock();
-        let own = connections.get(&client.connection);
-        if let Some(Sent::Always(properties)) = own.and_then(|own| own.lists.get(list)) {
+        let sent_by = |connection: &u64| {
+            let known = connections.get(connection)?;
+            match known.lists.get(list) {
+                None | Some(Sent::Nothing) if name.is_some_and(|name| known.named.contains(&name)) => {
+                    Some(&without_properties)
+                }
+                sent => sent,
+            }
+        };
+        if let Some(Sent::Always(properties)) = sent_by(&client.connection) {
             return Ok(properties.clone());
         }
         let mut found: Option<&Properties> = None;
         for known in connections.values().filter(|known| known.is_akin(client)) {
-            match known.lists.get(list) {
+            match sent_by(&known.client.connection) {
                 Some(Sent::Always(properties)) if found.is_none_or(|known| known == properties) => {
                     found = Some(properties);
                 }

@@ -1,7 +1,8 @@
 //! How much memory all answers may take together, and the queue of those that wait for some.
 //!
 //! As Pulsar's PIP-442: first come, first served, and a large answer at the head holds back those behind it.
-//! There an answer's size is guessed from the last one; here it is known before a name is copied.
+//! Small answers can also use a reserve, so that they do not wait behind large ones.
+//! In Pulsar an answer's size is guessed from the last one; here it is known before a name is copied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,18 @@ use super::ListError;
 /// What is counted, in bytes: fewer than a semaphore has permits.
 const UNIT: usize = 1024;
 
+/// The reserve for small answers is this fraction of the memory.
+const RESERVE_DIVISOR: usize = 16;
+
+/// An answer is small if the reserve holds this many of its size.
+const SMALL_ANSWERS: usize = 64;
+
 pub(super) struct Room {
     budget: Arc<Semaphore>,
+    /// Memory that only small answers can use.
+    reserve: Arc<Semaphore>,
+    /// The largest small answer, in units.
+    small: usize,
     bytes: usize,
     /// How often what lies here is in memory: an answer is written into a frame or a text.
     pub(super) copies: usize,
@@ -31,11 +42,16 @@ pub(super) struct Room {
 impl Room {
     /// Room for so much, as `key` says, which so many may wait for, so long. What lies there is copied once.
     pub(super) fn new(key: &'static str, memory: ByteSize, queue_length: usize, patience: Duration) -> Self {
-        let bytes = memory.bytes();
-        let units = (bytes / UNIT).clamp(1, Semaphore::MAX_PERMITS);
+        let units = (memory.bytes() / UNIT).clamp(1, Semaphore::MAX_PERMITS);
+        // Without a queue nothing waits, so no reserve is needed.
+        let reserved = if queue_length == 0 { 0 } else { units / RESERVE_DIVISOR };
+        let small = reserved / SMALL_ANSWERS;
+        let reserved = small * SMALL_ANSWERS;
+        let (bytes, units) = (memory.bytes() - reserved * UNIT, units - reserved);
+        let reserve = Arc::new(Semaphore::new(reserved));
         let queue = Semaphore::new(queue_length.min(Semaphore::MAX_PERMITS));
         let budget = Arc::new(Semaphore::new(units));
-        Self { budget, bytes, copies: 2, left_free: 0, key, queue, queue_length, patience }
+        Self { budget, reserve, small, bytes, copies: 2, left_free: 0, key, queue, queue_length, patience }
     }
 
     /// Room for so much, as `key` says, without a queue, of what is not copied; and the same room for those who come
@@ -54,6 +70,11 @@ impl Room {
         self.budget.available_permits() >= bytes.div_ceil(UNIT) + self.left_free as usize
     }
 
+    /// Whether an answer is waiting for memory.
+    pub(super) fn has_waiters(&self) -> bool {
+        self.queue.available_permits() < self.queue_length.min(Semaphore::MAX_PERMITS)
+    }
+
     /// Waits for room for so many bytes, which is given back with what comes back.
     ///
     /// # Errors
@@ -67,6 +88,11 @@ impl Room {
         let with_free = units.saturating_add(self.left_free);
         if let Ok(mut room) = Arc::clone(&self.budget).try_acquire_many_owned(with_free) {
             drop(room.split(self.left_free as usize));
+            return Ok(room);
+        }
+        if units as usize <= self.small
+            && let Ok(room) = Arc::clone(&self.reserve).try_acquire_many_owned(units)
+        {
             return Ok(room);
         }
         let no_room = ListError::NoRoom { waited: self.patience, limit: self.bytes, key: self.key };

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use weir_extension::ListRequest;
 
+use super::clients::quoted_name;
 use super::{Answer, Inner, ListError, Room};
 use crate::names::Names;
 use crate::pattern::{self, Pattern, PatternError};
@@ -62,6 +63,48 @@ struct List {
     hash: String,
 }
 
+/// Two successive versions of a watched list. It copies no names until [`update`](Self::update) is called.
+#[derive(Debug)]
+pub struct ListChange {
+    before: Arc<List>,
+    now: Arc<List>,
+}
+
+impl ListChange {
+    /// An upper bound of the bytes of the names in the update.
+    pub fn max_bytes(&self) -> usize {
+        self.before.topics.bytes() + self.now.topics.bytes()
+    }
+
+    /// Returns the difference between the two versions.
+    pub fn update(&self) -> ListUpdate {
+        let (new, deleted) = difference(&self.before.topics, &self.now.topics);
+        ListUpdate { new, deleted, hash: self.now.hash.clone() }
+    }
+}
+
+/// Signals that a namespace's topics, the lister or its configuration have changed.
+#[derive(Debug)]
+pub struct ChangeSignal {
+    topics: watch::Receiver<u64>,
+    lister: watch::Receiver<u64>,
+}
+
+impl ChangeSignal {
+    pub(super) fn new(mut topics: watch::Receiver<u64>, lister: watch::Receiver<u64>) -> Self {
+        topics.mark_unchanged();
+        Self { topics, lister }
+    }
+
+    /// Waits for a change since the previous call. Returns `false` when weir is stopping.
+    pub async fn changed(&mut self) -> bool {
+        tokio::select! {
+            changed = self.topics.changed() => changed.is_ok(),
+            changed = self.lister.changed() => changed.is_ok(),
+        }
+    }
+}
+
 /// What all who watch the same are told; nothing before the first answer.
 type Told = Option<Result<Arc<List>, ListError>>;
 
@@ -84,13 +127,17 @@ impl Watch {
 
     /// Waits for a change. `None` when weir is ending.
     pub async fn next(&mut self) -> Option<ListUpdate> {
+        self.changed().await.map(|change| change.update())
+    }
+
+    /// As [`next`](Self::next), but the caller decides when the names are copied.
+    pub async fn changed(&mut self) -> Option<ListChange> {
         loop {
             self.told.changed().await.ok()?;
-            let Some(Ok(list)) = self.told.borrow_and_update().clone() else { continue };
-            let (new, deleted) = difference(&self.last.topics, &list.topics);
-            self.last = list;
-            if !new.is_empty() || !deleted.is_empty() {
-                return Some(ListUpdate { new, deleted, hash: self.last.hash.clone() });
+            let Some(Ok(now)) = self.told.borrow_and_update().clone() else { continue };
+            let before = std::mem::replace(&mut self.last, Arc::clone(&now));
+            if before.hash != now.hash {
+                return Some(ListChange { before, now });
             }
         }
     }
@@ -216,8 +263,13 @@ impl Inner {
 
     async fn watched(self: &Arc<Self>, request: &WatchRequest, room: &Room) -> Result<Answer, ListError> {
         let pattern = self.watched_pattern(&request.pattern)?;
-        let listed = self.listed(request.request.clone(), Some(&pattern)).await?;
-        let answer = self.answer(listed, Some(pattern), None, room).await?;
+        // A watch must show the same topics as a listing with its pattern.
+        let named = quoted_name(&request.pattern).filter(|_| request.request.properties.is_empty());
+        let (listed, pattern) = match named {
+            Some(name) => (self.named(request.request.clone(), name).await?, None),
+            None => (self.listed(request.request.clone(), Some(&pattern)).await?, Some(pattern)),
+        };
+        let answer = self.answer(listed, pattern, None, room).await?;
         match answer.filtered {
             true => Ok(answer),
             false => Err(ListError::PatternRefused {

@@ -144,6 +144,38 @@ fn who_has_connected_anew_lists_before_it_watches() {
 }
 
 #[test]
+fn a_client_that_cannot_send_properties_watches_without_listing() {
+    for (version, can_send) in [
+        ("Pulsar-Java-v4.2.0", true),
+        ("Pulsar-Java-v4.10.1-billing", true),
+        ("Pulsar-Java-v5.0.0-M1", true),
+        ("weir-0.1.0", true),
+        ("Pulsar-Java-v4.1.3", false),
+        ("Pulsar-Java-v3.3.9", false),
+        ("2.11.4", false),
+        ("weir-tests", false),
+    ] {
+        let by_rule = [("env", "default")];
+        check_watch(&Clients::default(), &client(1, version), PATTERN, (!can_send).then_some(&by_rule[..]));
+    }
+}
+
+#[test]
+fn a_listing_by_name_counts_for_the_watch_of_that_name() {
+    let clients = Clients::default();
+    let java = |connection| client(connection, "Pulsar-Java-v4.2.4");
+    let (name, pattern) = ("public/default/t", "^public/default/t$");
+    check_watch(&clients, &java(2), pattern, None);
+    clients.asks_by_name(&java(1), name);
+    check_watch(&clients, &java(2), pattern, Some(&[]));
+    // A consumer with properties asks for the partitions of its topic without them.
+    let red = [("team", "red")];
+    clients.asks(&rules(), &java(1), query(pattern, &red), 50);
+    clients.asks_by_name(&java(1), name);
+    check_watch(&clients, &java(2), pattern, Some(&red));
+}
+
+#[test]
 fn a_watch_that_may_mean_several_things_is_refused() {
     let clients = Clients::default();
     let java = |connection| client(connection, "Pulsar-Java-v4.2.4");
@@ -166,7 +198,7 @@ fn what_is_remembered_is_bounded() {
     assert_eq!(clients.connections.lock()[&1].lists.len(), MOST_LISTS);
     check_watch(&clients, &java, &format!("{PATTERN}0"), Some(&[("team", "red")]));
     check_watch(&clients, &java, &format!("{PATTERN}{MOST_LISTS}"), None);
-    let other = client(2, "other");
+    let other = client(2, "Pulsar-Java-v5.0.1");
     let long = "x".repeat(MOST_BYTES);
     clients.asks(&rules(), &other, query(PATTERN, &[("team", &long)]), 50);
     check_watch(&clients, &other, PATTERN, None);

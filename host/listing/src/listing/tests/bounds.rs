@@ -67,3 +67,22 @@ async fn answers_wait_for_memory_in_a_queue() {
     assert!(matches!(error, ListError::AnswerTooLarge { bytes: 2048.., limit: 2048, .. }), "{error:?}");
     assert!(error.to_string().contains("listing.memory"), "{error}");
 }
+
+#[tokio::test]
+async fn a_small_answer_does_not_wait_behind_large_ones() {
+    let listing = listing(Config { memory: ByteSize(1 << 20), ..Config::default() });
+    put(listing.index(), "x", None, &[]);
+    let all_but_the_reserve = listing.room(960 << 10).await.unwrap();
+    assert!(!listing.is_short_of_memory());
+    let large = tokio::spawn({
+        let listing = listing.clone();
+        async move { listing.room(100 << 10).await }
+    });
+    while !listing.is_short_of_memory() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(listing.list(query(Mode::Persistent, &[])).await.unwrap().topics.len(), 1);
+    drop(all_but_the_reserve);
+    drop(large.await.unwrap().unwrap());
+    assert!(!listing.is_short_of_memory());
+}
