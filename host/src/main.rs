@@ -10,12 +10,14 @@
 //! | [`admin`] | the admin address: Pulsar's REST, weir's own, metrics |
 //! | [`token`] | the token that registrations must bring |
 //! | [`metrics`] | what the listeners count |
+//! | [`buffers`] | the memory that a listener's connections share |
 //! | [`kept`] | bytes that keep something until they are written |
 //!
 //! No rule lives here: which topics a client sees, which messages a subscription gets and what an
 //! acknowledgement does is decided in the rooms below.
 
 mod admin;
+mod buffers;
 mod cli;
 mod config;
 mod kept;

@@ -14,14 +14,17 @@ mod handshake;
 mod http;
 mod lane;
 mod lookup;
+mod memory;
 pub(crate) mod outbox;
 mod producer;
+mod reader;
 mod schema;
 mod seek;
 mod send;
 mod shown;
 mod topics;
 mod transactions;
+mod watch;
 
 #[cfg(test)]
 mod tests;
@@ -38,11 +41,13 @@ use tracing::{Instrument, debug, info_span, warn};
 use weir_broker::{Broker, Listing};
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
+use crate::buffers::BufferBudget;
 use crate::config::Limits;
 use crate::metrics::Metrics;
 
 pub(crate) use decoder::{MOST_UNPACKED, PulsarEntries};
 pub(crate) use http::as_http;
+pub(crate) use lookup::check_listener_name;
 pub(crate) use shown::show;
 
 /// What all connections share.
@@ -110,6 +115,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: CancellationToken) {
     let connections = TaskTracker::new();
     let free = Arc::new(Semaphore::new(service.limits.connections));
+    let budget = Arc::new(BufferBudget::default());
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -128,12 +134,12 @@ pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: Ca
             continue;
         };
         service.metrics.connections_opened.inc();
-        let (service, stop) = (Arc::clone(&service), stop.clone());
+        let (service, budget, stop) = (Arc::clone(&service), Arc::clone(&budget), stop.clone());
         let span = info_span!("pulsar", %peer);
         connections.spawn(
             async move {
                 service.metrics.connections.inc();
-                connection::run(socket, &service, stop).await;
+                connection::run(socket, &service, budget, stop).await;
                 service.metrics.connections.dec();
                 drop(permit);
             }

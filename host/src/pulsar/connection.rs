@@ -13,38 +13,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info};
 use weir_broker::Share;
 use weir_listing::Client;
 use weir_wire::pulsar::command::{Command, CommandPing, CommandPong};
-use weir_wire::pulsar::{Decoder, Frame, Limits};
+use weir_wire::pulsar::{Frame, Limits};
 
 use super::Service;
 use super::consumer::Consuming;
 use super::errors::Refused;
 use super::frames;
 use super::lane::Lane;
+use super::memory::SharedMemory;
 use super::outbox::{Closed, Outbox, outbox};
 use super::producer::Producing;
+use super::reader::FrameReader;
 use super::transactions;
-
-/// Room that is made in the read buffer for each read: a few hundred small commands.
-const READ_BUFFER: usize = 32 * 1024;
+use super::watch::Watcher;
+use crate::buffers::{BufferBudget, EvictingSocket};
 
 /// The largest frame before the handshake: room for a token in CONNECT, and no more.
 const MAX_FIRST_FRAME: usize = 64 * 1024;
 
-/// How many listings of one connection may wait for their turn to be answered; then reading stops. An
-/// answer may name every topic of a namespace, and is held until then.
-const MAX_LISTINGS: usize = 8;
+/// How many requests for topic lists and schemas one connection may have unanswered; then reading stops.
+const MAX_LARGE_REQUESTS: usize = 8;
 
 /// How many closed producers are remembered: SENDs that were under way when one was closed are ignored.
 const MAX_CLOSED_REMEMBERED: usize = 256;
@@ -89,17 +86,24 @@ pub(super) struct Connection<'s> {
     pub(super) share: Share,
     /// As many permits as there may be bytes published and not yet durable.
     pub(super) publishing: Arc<Semaphore>,
-    /// As many permits as there may be listings whose answers wait.
-    pub(super) listings: Arc<Semaphore>,
+    /// One permit for each of [`MAX_LARGE_REQUESTS`].
+    large_requests: Arc<Semaphore>,
+    /// Its large requests and responses.
+    pub(super) memory: Arc<SharedMemory>,
     pub(super) producers: HashMap<u64, Producing>,
     pub(super) consumers: HashMap<u64, Consuming>,
     /// Watches of topic lists, by watcher id; they end with the connection.
-    pub(super) watchers: HashMap<u64, AbortOnDropHandle<()>>,
+    pub(super) watchers: HashMap<u64, Watcher>,
     closed_producers: VecDeque<u64>,
 }
 
 /// Serves one connection to its end.
-pub(super) async fn run(socket: TcpStream, service: &Arc<Service>, stop: CancellationToken) {
+pub(super) async fn run(
+    socket: TcpStream,
+    service: &Arc<Service>,
+    budget: Arc<BufferBudget>,
+    stop: CancellationToken,
+) {
     // Answers are small and waited for: never hold one back to fill a segment.
     let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
         Ok(local) => local,
@@ -124,7 +128,8 @@ pub(super) async fn run(socket: TcpStream, service: &Arc<Service>, stop: Cancell
     work.spawn(receipting);
     work.spawn(acking);
     work.spawn(finding);
-    let mut writing = tokio::spawn(writer.run(writer_half));
+    let memory = SharedMemory::new(budget, Arc::clone(&service.listing));
+    let mut writing = tokio::spawn(writer.run(EvictingSocket::new(writer_half, memory.blocks_others())));
 
     let mut connection = Connection {
         service,
@@ -138,7 +143,8 @@ pub(super) async fn run(socket: TcpStream, service: &Arc<Service>, stop: Cancell
         last_messages,
         share: service.broker.share(),
         publishing: Arc::new(Semaphore::new(publishing)),
-        listings: Arc::new(Semaphore::new(MAX_LISTINGS)),
+        large_requests: Arc::new(Semaphore::new(MAX_LARGE_REQUESTS)),
+        memory,
         producers: HashMap::new(),
         consumers: HashMap::new(),
         watchers: HashMap::new(),
@@ -181,26 +187,19 @@ pub(super) async fn run(socket: TcpStream, service: &Arc<Service>, stop: Cancell
 }
 
 impl Connection<'_> {
-    async fn read(&mut self, mut socket: OwnedReadHalf, liveness: &Liveness) -> Result<(), Ended> {
+    async fn read(&mut self, socket: OwnedReadHalf, liveness: &Liveness) -> Result<(), Ended> {
         let limits = Limits::server(self.service.limits.max_message_size.bytes());
-        let mut decoder = Decoder::new(Limits { frame: limits.frame.min(MAX_FIRST_FRAME), ..limits });
-        let mut buffer = BytesMut::new();
-        loop {
-            while let Some(frame) =
-                decoder.decode(&mut buffer).map_err(|error| Ended::Violation(error.to_string()))?
-            {
-                liveness.heard.store(true, Ordering::Relaxed);
-                self.frame(frame).await?;
-                if self.greeted {
-                    liveness.greeted.store(true, Ordering::Relaxed);
-                    decoder.set_limits(limits);
-                }
-            }
-            buffer.reserve(READ_BUFFER);
-            if socket.read_buf(&mut buffer).await? == 0 {
-                return Ok(());
+        let first = Limits { frame: limits.frame.min(MAX_FIRST_FRAME), ..limits };
+        let mut reader = FrameReader::new(socket, first, Arc::clone(&self.memory));
+        while let Some(frame) = reader.next().await? {
+            liveness.heard.store(true, Ordering::Relaxed);
+            self.frame(frame).await?;
+            if self.greeted {
+                liveness.greeted.store(true, Ordering::Relaxed);
+                reader.set_limits(limits);
             }
         }
+        Ok(())
     }
 
     async fn frame(&mut self, frame: Frame) -> Result<(), Ended> {
@@ -262,6 +261,11 @@ impl Connection<'_> {
     pub(super) async fn refuse(&self, request_id: u64, refused: Refused) -> Result<(), Ended> {
         debug!(request_id, code = %refused.code, text = refused.text, "refused");
         Ok(self.answers.answer(frames::error(request_id, refused.code, refused.text)).await?)
+    }
+
+    /// Waits until the connection may have one more request with a large response.
+    pub(super) async fn admit_large_request(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.large_requests).acquire_owned().await.expect("the semaphore is never closed")
     }
 
     /// Whether the connection may have one more producer, consumer or watcher.

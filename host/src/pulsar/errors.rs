@@ -5,6 +5,9 @@ use weir_extension::NameError;
 use weir_listing::ListError;
 use weir_wire::pulsar::ServerError;
 
+/// Error texts quote the request. They are cut so that their frame fits the smallest `limits.max-message-size`.
+const MAX_TEXT_BYTES: usize = 10_000;
+
 /// A request is answered with this instead of what it asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
@@ -16,7 +19,12 @@ pub(super) struct Refused {
 
 impl Refused {
     pub(super) fn new(code: ServerError, text: impl Into<String>) -> Self {
-        Self { code, text: text.into() }
+        let mut text: String = text.into();
+        if text.len() > MAX_TEXT_BYTES {
+            let end = (0..=MAX_TEXT_BYTES).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+            text = format!("{}…", &text[..end]);
+        }
+        Self { code, text }
     }
 
     /// Whatever belongs to a transaction.
@@ -30,6 +38,11 @@ impl Refused {
         Self::new(ServerError::NotAllowedError, text)
     }
 
+    /// A request that cannot succeed as it is. Clients do not retry this code.
+    pub(super) fn not_allowed(text: impl Into<String>) -> Self {
+        Self::new(ServerError::NotAllowedError, text)
+    }
+
     /// A consumer that this connection does not have. Pulsar says `MetadataError`.
     pub(super) fn no_consumer() -> Self {
         Self::new(ServerError::MetadataError, "Consumer not found")
@@ -40,6 +53,14 @@ impl From<NameError> for Refused {
     fn from(error: NameError) -> Self {
         // Pulsar has no code for a malformed namespace, and this one says what is wrong.
         Self::new(ServerError::InvalidTopicName, error.to_string())
+    }
+}
+
+impl Refused {
+    /// The error for a topic's name in PARTITIONED_METADATA, the first request that clients make for a topic. The C++
+    /// client retries `InvalidTopicName` until it times out, so weir's own limit on names gets a final code.
+    pub(super) fn of_partitions(error: NameError) -> Self {
+        if error.is_too_long { Self::not_allowed(error.to_string()) } else { error.into() }
     }
 }
 
@@ -102,10 +123,10 @@ fn code(error: &BrokerError) -> ServerError {
         BrokerError::Schema(_) => ServerError::IncompatibleSchema,
         BrokerError::ConsumerAssign(_) => ServerError::ConsumerAssignError,
         BrokerError::InvalidName(_) => ServerError::InvalidTopicName,
-        BrokerError::InUse(_) | BrokerError::AlreadyExists(_) | BrokerError::Invalid(_) => {
-            ServerError::MetadataError
+        BrokerError::InUse(_) | BrokerError::AlreadyExists(_) => ServerError::MetadataError,
+        BrokerError::NotAllowed(_) | BrokerError::Invalid(_) | BrokerError::TooLarge { .. } => {
+            ServerError::NotAllowedError
         }
-        BrokerError::NotAllowed(_) | BrokerError::TooLarge { .. } => ServerError::NotAllowedError,
         BrokerError::TooMany(_) => ServerError::TooManyRequests,
         // Clients come again, by themselves, after ever longer pauses.
         BrokerError::Closing(_) | BrokerError::Storage(StoreError::Paused(_)) => ServerError::ServiceNotReady,
@@ -136,6 +157,7 @@ mod tests {
                 ServerError::IncompatibleSchema,
             ),
             (BrokerError::NotAllowed(text()), ServerError::NotAllowedError),
+            (BrokerError::Invalid(text()), ServerError::NotAllowedError),
             (BrokerError::TooLarge { size: 2, max: 1 }, ServerError::NotAllowedError),
             (BrokerError::TooMany(text()), ServerError::TooManyRequests),
             (BrokerError::Closing(text()), ServerError::ServiceNotReady),

@@ -2,18 +2,29 @@
 
 use bytes::{Bytes, BytesMut};
 use weir_wire::pulsar::command::{Command, CommandError, CommandMessage, CommandSuccess, KeyValue};
-use weir_wire::pulsar::{ServerError, frame};
+use weir_wire::pulsar::{FRAME_PADDING, ServerError, frame};
 
 use std::collections::BTreeMap;
 
+use super::Service;
 use super::outbox::Outgoing;
 use crate::kept::keeping;
+
+/// The largest frame that clients accept, its length field included. They close a connection that sends a larger one.
+pub(super) fn max_frame_bytes(service: &Service) -> usize {
+    service.limits.max_message_size.bytes() + FRAME_PADDING
+}
 
 /// The frame of a command alone.
 pub(super) fn simple(command: impl Into<Command>) -> Outgoing {
     let mut head = BytesMut::new();
     frame::encode(&command.into(), &mut head);
     Outgoing::from(head.freeze())
+}
+
+/// The same frame, which now holds `kept` until it has been written.
+pub(super) fn holding(frame: Outgoing, kept: impl Send + 'static) -> Outgoing {
+    Outgoing { head: keeping(frame.head, kept), body: frame.body }
 }
 
 /// The frame of a command with names in the field `tag` of its body, written once from where they lie. It keeps

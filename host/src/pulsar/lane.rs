@@ -9,7 +9,7 @@ use std::pin::Pin;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::outbox::{Closed, Outbox, Outgoing};
+use super::outbox::{Closed, Outbox, Outgoing, ResponseLimit};
 
 /// What becomes an answer; `None`: there is nothing to say after all.
 type Answer = Pin<Box<dyn Future<Output = Option<Outgoing>> + Send>>;
@@ -18,6 +18,9 @@ type Answer = Pin<Box<dyn Future<Output = Option<Outgoing>> + Send>>;
 #[derive(Clone)]
 pub(crate) struct Lane {
     queue: mpsc::Sender<Answer>,
+    /// Bounds the answers that wait here already encoded.
+    encoded: ResponseLimit,
+    outbox: Outbox,
 }
 
 impl Lane {
@@ -25,6 +28,7 @@ impl Lane {
     /// [`Lane`] is dropped or the connection is closed.
     pub(crate) fn new(depth: usize, outbox: Outbox) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, mut answers) = mpsc::channel::<Answer>(depth);
+        let lane = Self { queue, encoded: ResponseLimit::default(), outbox: outbox.clone() };
         let work = async move {
             while let Some(answer) = answers.recv().await {
                 let Some(frame) = answer.await else { continue };
@@ -33,12 +37,13 @@ impl Lane {
                 }
             }
         };
-        (Self { queue }, work)
+        (lane, work)
     }
 
     /// As [`new`](Self::new), but each answer is sent when it is there; at most `depth` are worked on at a time.
     pub(crate) fn in_any_order(depth: usize, outbox: Outbox) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, mut answers) = mpsc::channel::<Answer>(depth);
+        let lane = Self { queue, encoded: ResponseLimit::default(), outbox: outbox.clone() };
         let work = async move {
             let mut answering = JoinSet::new();
             loop {
@@ -57,7 +62,7 @@ impl Lane {
                 }
             }
         };
-        (Self { queue }, work)
+        (lane, work)
     }
 
     /// Puts an answer in line; waits while the lane is full. The answer is not polled before its turn:
@@ -72,12 +77,35 @@ impl Lane {
         self.queue.send(Box::pin(answer)).await.map_err(|_closed_has_one_meaning| Closed)
     }
 
+    /// As [`push`](Self::push), for an answer that takes shared memory. It is not polled before the earlier responses
+    /// have been written, so a connection holds one such answer at a time.
+    ///
+    /// # Errors
+    /// When the connection is closed.
+    pub(crate) async fn push_large(
+        &self,
+        answer: impl Future<Output = Option<Outgoing>> + Send + 'static,
+    ) -> Result<(), Closed> {
+        let outbox = self.outbox.clone();
+        self.push(async move {
+            outbox.responses_written().await;
+            answer.await
+        })
+        .await
+    }
+
     /// Puts an answer in line that is known already.
     ///
     /// # Errors
     /// When the connection is closed.
     pub(crate) async fn answer(&self, frame: impl Into<Outgoing>) -> Result<(), Closed> {
-        self.push(std::future::ready(Some(frame.into()))).await
+        let frame = frame.into();
+        let permit = self.encoded.admit(&frame).await;
+        self.push(async move {
+            drop(permit);
+            Some(frame)
+        })
+        .await
     }
 }
 

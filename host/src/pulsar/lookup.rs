@@ -11,6 +11,20 @@ use super::errors::Refused;
 use super::frames;
 use super::transactions::COORDINATORS;
 
+/// Checks the listener that a lookup asks for. weir has one advertised address and no named listeners.
+///
+/// # Errors
+/// With the reason, unless `name` is blank, which is how clients ask for the default.
+pub(crate) fn check_listener_name(name: &str) -> Result<(), String> {
+    if name.trim().is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the broker has no listener named {:?}; remove the listener name from the client's configuration",
+        name.chars().take(200).collect::<String>()
+    ))
+}
+
 impl Connection<'_> {
     /// PARTITIONED_METADATA: makes the topic if the client wants that and the configuration allows it.
     pub(super) async fn partitions(&self, request: CommandPartitionedTopicMetadata) -> Result<(), Ended> {
@@ -19,7 +33,7 @@ impl Connection<'_> {
             // Whoever wants transactions asks this first, and knows what none means.
             Ok(topic) if topic.as_str() == COORDINATORS => Ok(None),
             Ok(topic) => self.service.broker.partitions(&topic, may_create).map_err(Refused::from),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(Refused::of_partitions(error)),
         };
         let mut answer = CommandPartitionedTopicMetadataResponse {
             request_id: request.request_id,
@@ -48,6 +62,7 @@ impl Connection<'_> {
             ..CommandLookupTopicResponse::default()
         };
         let name = TopicName::new(&request.topic).map_err(Refused::from).and_then(|name| {
+            check_listener_name(request.advertised_listener_name()).map_err(Refused::not_allowed)?;
             match self.service.broker.has_namespace(&name.namespace()) {
                 true => {
                     self.service.listing.looked_up(&self.client, &name, &request.topic);

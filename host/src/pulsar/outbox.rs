@@ -1,8 +1,84 @@
 //! What one connection has still to be sent. With a delivery goes what the broker counts until it is written.
+//!
+//! All other frames count against a small limit of the connection, so a peer that does not read holds little memory.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_broker::Held;
+use weir_gateway::outbox::Writer;
 
-pub(crate) use weir_gateway::outbox::{Closed, Outgoing, outbox};
+pub(crate) use weir_gateway::outbox::{Closed, Outgoing};
 
-/// The sending end.
-pub(crate) type Outbox = weir_gateway::outbox::Outbox<Held>;
+/// Bytes of responses that may wait in one queue of a connection. A larger response waits there alone.
+const MAX_RESPONSE_BYTES: u32 = 256 << 10;
+
+/// Memory that a queued frame takes beyond its bytes.
+const FRAME_OVERHEAD_BYTES: usize = 192;
+
+/// Limit on the responses in one queue.
+#[derive(Clone)]
+pub(super) struct ResponseLimit(Arc<Semaphore>);
+
+impl Default for ResponseLimit {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_RESPONSE_BYTES as usize)))
+    }
+}
+
+impl ResponseLimit {
+    /// Waits until the queue has capacity for `frame`.
+    pub(super) async fn admit(&self, frame: &Outgoing) -> OwnedSemaphorePermit {
+        let bytes = frame.head.len() + frame.body.len() + FRAME_OVERHEAD_BYTES;
+        self.acquire(u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_RESPONSE_BYTES)).await
+    }
+
+    async fn acquire(&self, bytes: u32) -> OwnedSemaphorePermit {
+        Arc::clone(&self.0).acquire_many_owned(bytes).await.expect("the semaphore is never closed")
+    }
+}
+
+/// What a queued frame releases when it has been written.
+pub(crate) enum Charge {
+    Delivery { _held: Held },
+    Response { _permit: OwnedSemaphorePermit },
+}
+
+/// The sending end. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Outbox {
+    queue: weir_gateway::outbox::Outbox<Charge>,
+    responses: ResponseLimit,
+}
+
+/// Returns a queue of at most `bound` bytes, and its writer, which fails if the peer reads nothing for `timeout`.
+pub(crate) fn outbox(bound: usize, timeout: Duration) -> (Outbox, Writer<Charge>) {
+    let (queue, writer) = weir_gateway::outbox::outbox(bound, timeout);
+    (Outbox { queue, responses: ResponseLimit::default() }, writer)
+}
+
+impl Outbox {
+    /// Queues a frame that is not a delivery; waits while the queue is full.
+    ///
+    /// # Errors
+    /// When the connection is closed.
+    pub(crate) async fn send(&self, frame: impl Into<Outgoing>) -> Result<(), Closed> {
+        let frame = frame.into();
+        let charge = Charge::Response { _permit: self.responses.admit(&frame).await };
+        self.queue.deliver(frame, charge).await
+    }
+
+    /// Queues a delivery; `held` is released when it has been written.
+    ///
+    /// # Errors
+    /// When the connection is closed.
+    pub(crate) async fn deliver(&self, frame: Outgoing, held: Held) -> Result<(), Closed> {
+        self.queue.deliver(frame, Charge::Delivery { _held: held }).await
+    }
+
+    /// Waits until the responses queued so far have been written, or the connection is closed.
+    pub(super) async fn responses_written(&self) {
+        drop(self.responses.acquire(MAX_RESPONSE_BYTES).await);
+    }
+}

@@ -148,11 +148,13 @@ impl Connection<'_> {
 
     /// With the version of its schema.
     async fn new_producer(&self, request: CommandProducer) -> Result<(Admitted, Bytes), Refused> {
-        let access = match request.producer_access_mode() {
-            ProducerAccessMode::Shared => AccessMode::Shared,
-            ProducerAccessMode::Exclusive => AccessMode::Exclusive,
-            ProducerAccessMode::WaitForExclusive => AccessMode::WaitForExclusive,
-            ProducerAccessMode::ExclusiveWithFencing => AccessMode::ExclusiveWithFencing,
+        let mode = request.producer_access_mode.unwrap_or_default();
+        let access = match ProducerAccessMode::try_from(mode) {
+            Ok(ProducerAccessMode::Shared) => AccessMode::Shared,
+            Ok(ProducerAccessMode::Exclusive) => AccessMode::Exclusive,
+            Ok(ProducerAccessMode::WaitForExclusive) => AccessMode::WaitForExclusive,
+            Ok(ProducerAccessMode::ExclusiveWithFencing) => AccessMode::ExclusiveWithFencing,
+            Err(_) => return Err(Refused::not_allowed(format!("producer_access_mode {mode} is unknown"))),
         };
         if request.txn_enabled() {
             return Err(Refused::transactions());
@@ -172,7 +174,7 @@ impl Connection<'_> {
             && topic.is_persistent()
             && !topic.subscriptions().contains(&subscription)
         {
-            match topic.create_subscription(&subscription, weir_broker::Start::Latest).await {
+            match topic.create_subscription(&subscription, weir_broker::Start::Earliest).await {
                 // Another producer with the same wish was quicker.
                 Ok(()) | Err(BrokerError::AlreadyExists(_)) => {}
                 Err(other) => return Err(other.into()),

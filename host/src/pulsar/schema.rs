@@ -2,19 +2,49 @@
 //!
 //! A version is eight bytes, big end first; who has no schema is told none, so that consumers take what they know.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_broker::{Schema, SchemaKind, Topic, TopicName, TopicSchema};
+use weir_broker::{Schema, SchemaKind, Topic, TopicName};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
     self, CommandGetOrCreateSchema, CommandGetOrCreateSchemaResponse, CommandGetSchema,
     CommandGetSchemaResponse, KeyValue,
 };
 
+use super::Service;
 use super::connection::{Connection, Ended};
 use super::errors::Refused;
 use super::frames;
+use super::outbox::Outgoing;
+
+/// Memory reserved for one GET_SCHEMA: the largest definition and its frame.
+const RESPONSE_BYTES: usize = 2 * weir_broker::MAX_DEFINITION;
+
+/// The version that a GET_SCHEMA asks for.
+#[derive(Clone, Copy)]
+enum WantedVersion {
+    Latest,
+    Number(u64),
+    /// The empty version that producers of plain bytes get. The Go client writes it into messages and looks it up.
+    PlainBytes,
+}
+
+impl WantedVersion {
+    fn read(bytes: Option<&[u8]>) -> Result<Self, Refused> {
+        match bytes {
+            None => Ok(Self::Latest),
+            Some([]) => Ok(Self::PlainBytes),
+            Some(bytes) => {
+                bytes.try_into().map(u64::from_be_bytes).map(Self::Number).map_err(|_its_length_is_told| {
+                    let text = format!("a schema's version has 8 bytes, this one {}", bytes.len());
+                    Refused::new(ServerError::IncompatibleSchema, text)
+                })
+            }
+        }
+    }
+}
 
 /// What a client says of its messages; `None` if that is nothing.
 pub(super) fn read(said: &command::Schema) -> Result<Option<Schema>, Refused> {
@@ -40,6 +70,41 @@ fn version(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
+/// Encodes the response to a GET_SCHEMA. A topic without a schema is reported as missing, which clients expect.
+async fn find_schema(
+    service: &Service,
+    request_id: u64,
+    topic: &TopicName,
+    wanted: WantedVersion,
+) -> Result<Outgoing, Refused> {
+    let stored = async |number| {
+        let found = service.broker.schema(topic, number).await?.ok_or_else(|| {
+            Refused::new(ServerError::TopicNotFound, format!("Topic not found or no-schema {topic}"))
+        })?;
+        Ok::<_, Refused>((version(found.version), found.schema))
+    };
+    let (schema_version, schema) = match wanted {
+        WantedVersion::Latest => stored(None).await?,
+        WantedVersion::Number(number) => stored(Some(number)).await?,
+        WantedVersion::PlainBytes => {
+            (Bytes::new(), Schema { kind: SchemaKind::None, data: Vec::new(), properties: BTreeMap::new() })
+        }
+    };
+    let frame = frames::simple(CommandGetSchemaResponse {
+        request_id,
+        schema_version: Some(schema_version),
+        schema: Some(show(topic, schema)),
+        ..CommandGetSchemaResponse::default()
+    });
+    let (size, max) = (frame.head.len(), frames::max_frame_bytes(service));
+    if size > max {
+        return Err(Refused::not_allowed(format!(
+            "the schema takes {size} bytes, but clients accept at most {max} (limits.max-message-size)"
+        )));
+    }
+    Ok(frame)
+}
+
 impl Connection<'_> {
     /// The version of a schema that a client brings, which the topic has from then on.
     pub(super) async fn add_schema(
@@ -53,43 +118,27 @@ impl Connection<'_> {
         }
     }
 
-    /// A topic without a schema is told as one that is not there, which is what clients expect.
     pub(super) async fn schema(&self, request: CommandGetSchema) -> Result<(), Ended> {
-        let mut answer = CommandGetSchemaResponse {
-            request_id: request.request_id,
-            ..CommandGetSchemaResponse::default()
+        let request_id = request.request_id;
+        let topic = TopicName::new(&request.topic);
+        let wanted = WantedVersion::read(request.schema_version.as_deref());
+        let admitted = self.admit_large_request().await;
+        let (service, memory) = (Arc::clone(self.service), Arc::clone(&self.memory));
+        let find = async move {
+            let (_admitted, topic, wanted) = (admitted, topic?, wanted?);
+            let reservation = memory.reserve(RESPONSE_BYTES).await;
+            let frame = find_schema(&service, request_id, &topic, wanted).await?;
+            Ok(frames::holding(frame, reservation))
         };
-        match self.find_schema(&request).await {
-            Ok((topic, found)) => {
-                answer.schema_version = Some(version(found.version));
-                answer.schema = Some(show(&topic, found.schema));
-            }
-            Err(refused) => {
-                answer.error_code = Some(refused.code as i32);
-                answer.error_message = Some(refused.text);
-            }
-        }
-        Ok(self.answers.answer(frames::simple(answer)).await?)
-    }
-
-    async fn find_schema(&self, request: &CommandGetSchema) -> Result<(TopicName, TopicSchema), Refused> {
-        let topic = TopicName::new(&request.topic)?;
-        let wanted = match request.schema_version.as_deref().unwrap_or_default() {
-            [] => None,
-            bytes => Some(bytes.try_into().map(u64::from_be_bytes).map_err(|_its_length_is_told| {
-                let text = format!("a schema's version has 8 bytes, this one {}", bytes.len());
-                Refused::new(ServerError::IncompatibleSchema, text)
-            })?),
+        let failed = move |refused: Refused| {
+            frames::simple(CommandGetSchemaResponse {
+                request_id,
+                error_code: Some(refused.code as i32),
+                error_message: Some(refused.text),
+                ..CommandGetSchemaResponse::default()
+            })
         };
-        let mut schemas = self.service.broker.schemas(&topic).await?;
-        let found = match wanted {
-            None => schemas.pop(),
-            Some(wanted) => schemas.into_iter().find(|schema| schema.version == wanted),
-        };
-        let found = found.ok_or_else(|| {
-            Refused::new(ServerError::TopicNotFound, format!("Topic not found or no-schema {topic}"))
-        })?;
-        Ok((topic, found))
+        Ok(self.answers.push_large(async move { Some(find.await.unwrap_or_else(failed)) }).await?)
     }
 
     pub(super) async fn register_schema(&self, request: CommandGetOrCreateSchema) -> Result<(), Ended> {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_broker::{BrokerError, Position, Published};
-use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{CommandSend, CommandSendError, CommandSendReceipt, MessageIdData};
 use weir_wire::pulsar::entry::{Entry, EntryError, verify_checksum};
+use weir_wire::pulsar::{FRAME_PADDING, ServerError};
 
 use super::connection::{Connection, Ended};
 use super::errors::Refused;
@@ -17,6 +17,13 @@ use super::producer::Producing;
 /// The most messages that a batch may say it has. Each costs its receiver a permit, and us a row and its
 /// index where it is filtered; clients bound a batch to 1,000 by default.
 const MAX_MESSAGES_IN_BATCH: u32 = 100_000;
+
+/// The most that a MESSAGE frame adds to an entry, apart from its `ack_set`: two lengths, the command with every
+/// number at its widest, and a checksum if the producer sent none.
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
+
+/// The most that one word of an `ack_set` takes: a tag and a ten-byte varint.
+const ACK_SET_WORD_BYTES: usize = 11;
 
 impl Connection<'_> {
     pub(super) async fn send(&mut self, send: &CommandSend, entry: Bytes) -> Result<(), Ended> {
@@ -31,10 +38,7 @@ impl Connection<'_> {
                 send.producer_id
             )));
         };
-        if send.txnid_least_bits() != 0 || send.txnid_most_bits() != 0 {
-            return Ok(self.receipts.answer(Sent::from(send).error(Refused::transactions())).await?);
-        }
-        let messages = match check(&entry) {
+        let messages = match accept(send, &entry, self.service.limits.max_message_size.bytes()) {
             Ok(messages) => messages,
             Err(refused) => return Ok(self.receipts.answer(Sent::from(send).error(refused)).await?),
         };
@@ -68,9 +72,46 @@ impl Connection<'_> {
     }
 }
 
+/// Returns the number of messages in the entry, if it can be stored and consumers can then receive it.
+fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<u32, Refused> {
+    if send.txnid_least_bits() != 0 || send.txnid_most_bits() != 0 {
+        return Err(Refused::transactions());
+    }
+    if send.marker() {
+        return Err(marker());
+    }
+    if send.message_id.is_some() {
+        return Err(Refused::not_allowed(
+            "a SEND with a message_id is for shadow topics, which are not served",
+        ));
+    }
+    let (parsed, messages) = check(entry)?;
+    // The Java and C++ clients acknowledge such a message as corrupt, without delivering it.
+    let payload = parsed.payload().len();
+    if payload > max_message_size && !parsed.is_chunk() {
+        return Err(Refused::not_allowed(format!(
+            "a payload of {payload} bytes exceeds the maximum message size of {max_message_size} \
+             (limits.max-message-size)"
+        )));
+    }
+    let overhead = MESSAGE_OVERHEAD_BYTES + messages.div_ceil(64) as usize * ACK_SET_WORD_BYTES;
+    let (size, max) = (entry.len(), (max_message_size + FRAME_PADDING).saturating_sub(overhead));
+    if size > max {
+        return Err(Refused::not_allowed(format!(
+            "an entry of {size} bytes, metadata included, exceeds the maximum message size: consumers can receive at \
+             most {max} bytes in an entry of {messages} message(s) (limits.max-message-size)"
+        )));
+    }
+    Ok(messages)
+}
+
+fn marker() -> Refused {
+    Refused::not_allowed("marker messages belong to geo-replication and transactions, which are not served")
+}
+
 /// Looks at an entry without keeping anything of it: its checksum, and how many messages its receiver
 /// will count.
-fn check(entry: &Bytes) -> Result<u32, Refused> {
+fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
     let unreadable =
         |error| Refused::new(ServerError::NotAllowedError, format!("the message cannot be read: {error}"));
     match verify_checksum(entry) {
@@ -81,18 +122,22 @@ fn check(entry: &Bytes) -> Result<u32, Refused> {
         Err(error) => return Err(unreadable(error)),
     }
     let entry = Entry::parse(entry).map_err(unreadable)?;
+    if entry.is_marker() {
+        return Err(marker());
+    }
     // Present is what makes a batch, whatever the number.
-    match entry.messages_in_batch().map(u32::try_from) {
-        None => Ok(entry.messages()),
-        Some(Ok(messages @ 1..=MAX_MESSAGES_IN_BATCH)) => Ok(messages),
+    let messages = match entry.messages_in_batch().map(u32::try_from) {
+        None => entry.messages(),
+        Some(Ok(messages @ 1..=MAX_MESSAGES_IN_BATCH)) => messages,
         Some(_) => {
             let text = format!(
                 "a batch says that it has {} messages; it may have 1 to {MAX_MESSAGES_IN_BATCH}",
                 entry.messages_in_batch().unwrap_or(1)
             );
-            Err(Refused::new(ServerError::NotAllowedError, text))
+            return Err(Refused::new(ServerError::NotAllowedError, text));
         }
-    }
+    };
+    Ok((entry, messages))
 }
 
 /// What an answer has of its SEND.
@@ -133,5 +178,37 @@ impl Sent {
             error: refused.code as i32,
             message: refused.text,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_wire::pulsar::ack_set;
+    use weir_wire::pulsar::command::CommandMessage;
+
+    use super::*;
+
+    #[test]
+    fn the_overhead_covers_the_widest_message_command() {
+        const CHECKSUM_BYTES: usize = 6;
+        for messages in [1_u32, 64, 65, MAX_MESSAGES_IN_BATCH] {
+            let command = CommandMessage {
+                consumer_id: u64::MAX,
+                message_id: MessageIdData {
+                    ledger_id: u64::MAX,
+                    entry_id: u64::MAX,
+                    partition: Some(-1),
+                    batch_index: Some(-1),
+                    batch_size: Some(-1),
+                    ..MessageIdData::default()
+                },
+                redelivery_count: Some(u32::MAX),
+                ack_set: ack_set::from_unacked(0..messages.next_multiple_of(64)),
+                consumer_epoch: Some(u64::MAX),
+            };
+            let allowed = MESSAGE_OVERHEAD_BYTES + command.ack_set.len() * ACK_SET_WORD_BYTES;
+            let actual = frames::message(command, Bytes::new()).head.len() + CHECKSUM_BYTES;
+            assert!(actual <= allowed, "{messages} messages: {actual} bytes");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The listener, spoken to in bytes: a real broker on a real store, on port 0.
 
+mod options;
 mod returning;
 mod watching;
 

@@ -142,6 +142,9 @@ func produce(r request) (string, error) {
 	if schema, is := schemas[r.given["schema"]]; is {
 		options.Schema = pulsar.NewJSONSchema(schema, nil)
 	}
+	if r.given["schema"] == "bytes" {
+		options.Schema = pulsar.NewBytesSchema(nil)
+	}
 	producer, err := client.CreateProducer(options)
 	if err == nil {
 		producers[r.given["as"]] = producer
@@ -264,6 +267,13 @@ func receive(r request) (string, error) {
 		return "", err
 	}
 	payload := string(message.Payload())
+	if r.given["decode"] != "" {
+		var value []byte
+		if err := message.GetSchemaValue(&value); err != nil {
+			return "", err
+		}
+		payload = string(value)
+	}
 	received[payload] = message
 	answer := fmt.Sprintf("ok\tpayload=%s\ttopic=%s", payload, message.Topic())
 	if message.Key() != "" {

@@ -260,7 +260,8 @@ public class Client {
                 .maxRedeliverCount(1).deadLetterTopic(given.get("dead-letters")).build());
         }
         if (given.containsKey("pattern")) {
-            consumer.topicsPattern(given.get("pattern")).patternAutoDiscoveryPeriod(1, TimeUnit.SECONDS);
+            consumer.topicsPattern(given.get("pattern")).patternAutoDiscoveryPeriod(
+                Integer.parseInt(given.getOrDefault("period", "1")), TimeUnit.SECONDS);
             if (given.containsKey("mode")) {
                 consumer.subscriptionTopicsMode(RegexSubscriptionMode.valueOf(given.get("mode")));
             }

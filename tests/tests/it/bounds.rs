@@ -65,7 +65,40 @@ fn names_and_properties_of_clients_are_bounded() {
     ];
     for (n, (command, body, words)) in refused.into_iter().enumerate() {
         connection.send(command, body);
-        check_refused(&connection.read(), 5 + n as u64, error::METADATA, words);
+        check_refused(&connection.read(), 5 + n as u64, error::NOT_ALLOWED, words);
+    }
+}
+
+#[test]
+fn a_topic_or_namespace_name_that_is_too_long_gets_a_final_error() {
+    let weir = Home::new().start();
+    let mut connection = Connection::open(weir.pulsar);
+    // The error of a malformed name quotes it, which must not make a frame that is too large.
+    for long in ["n".repeat(5000), format!("{}/b/c", "\u{1}".repeat(4 << 20))] {
+        let named = Fields::new().bytes(1, &long).int(2, 1);
+        let in_namespace = || Fields::new().int(1, 1).int(2, 1).bytes(3, &long).bytes(4, ".*");
+        // The command, and the fields of its response that hold the code and the text.
+        for (command, body, code, text) in [
+            (kind::LOOKUP, named.clone(), 6, 7),
+            (kind::PARTITIONED_METADATA, named.clone(), 4, 5),
+            (kind::PRODUCER, named.clone().int(3, 1), 2, 3),
+            (
+                kind::SUBSCRIBE,
+                Fields::new().bytes(1, &long).bytes(2, "s").int(3, 0).int(4, 1).int(5, 1),
+                2,
+                3,
+            ),
+            (kind::GET_TOPICS_OF_NAMESPACE, Fields::new().int(1, 1).bytes(2, &long), 2, 3),
+            (kind::WATCH_TOPIC_LIST, in_namespace(), 2, 3),
+        ] {
+            connection.send(command, body);
+            let answer = connection.read().body;
+            // Java does not retry either code. C++ retries the second, but it asks for the partitions first.
+            let is_first = command == kind::PARTITIONED_METADATA;
+            let expected = if is_first { error::NOT_ALLOWED } else { error::INVALID_TOPIC_NAME };
+            assert_eq!(answer.int(code), Some(expected), "command {command}");
+            assert!(answer.text(text).ends_with("longer than 4096 bytes"), "{}", answer.text(text));
+        }
     }
 }
 

@@ -86,7 +86,10 @@ fn what_a_client_may_not_see_stays_hidden_over_a_restart() {
     // By another name than weir's own: so it lists by one connection and watches by another.
     let url = format!("pulsar://localhost:{}", door.address.port());
     let Some(mut client) = JAVA.start(&url) else { return };
-    consume(&mut client, "c", &full("x-.*"), "\t.env=prod");
+    // It never polls during the test, so only its watch finds new topics.
+    consume(&mut client, "c", &full("x-.*"), "\t.env=prod\tperiod=3600");
+    consume(&mut client, "plain", &full("y-.*"), "\tperiod=3600");
+    consume(&mut client, "one", "persistent://public/default/z$", "\tperiod=3600");
     assert_eq!(next(&mut client, "c", PATIENCE).as_deref(), Some("x-seen"));
 
     *door.to.lock() = None;
@@ -99,6 +102,10 @@ fn what_a_client_may_not_see_stays_hidden_over_a_restart() {
         // What was acknowledged a moment before the kill may come again.
         let mut received = iter::from_fn(|| next(&mut client, "c", PATIENCE));
         assert_eq!(received.find(|payload| payload != "x-seen").as_deref(), Some(topic));
+    }
+    for (consumer, topic) in [("plain", "y-later"), ("one", "z")] {
+        publish(&weir, topic);
+        assert_eq!(next(&mut client, consumer, PATIENCE).as_deref(), Some(topic));
     }
     assert_eq!(weir.stats("public/default/x-hidden")["subscriptions"], json!({}));
 }

@@ -104,3 +104,19 @@ fn the_admin_client_uploads_compares_and_deletes_them() {
     let gone = Refused::Error("404 Schema not found".to_owned());
     assert_eq!(call(&format!("schemas.getSchemaInfo\t{TOPIC}")).unwrap_err(), gone);
 }
+
+#[test]
+fn a_go_consumer_decodes_what_a_producer_of_plain_bytes_sent() {
+    let weir = Home::new().start();
+    let Some(mut go) = stock::Client::Go.start(&weir.service_url()) else { return };
+    for line in [
+        "produce\tas=p\ttopic=blobs\tschema=bytes\tbatch=10",
+        "send\tas=p\tpayload=blob",
+        "flush\tas=p",
+        "consume\tas=c\ttopic=blobs\tsubscription=s",
+    ] {
+        go.ask(line).unwrap();
+    }
+    let received = go.ask("receive\tas=c\twithin=20000\tdecode=yes").unwrap();
+    assert_eq!(received.unwrap()["payload"], "blob");
+}

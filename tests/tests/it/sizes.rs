@@ -1,7 +1,10 @@
 //! Messages as large as a stock client takes them, and larger ones in chunks.
 
 use serde_json::{Value, json};
+use weir_tests::pulsar::{Connection, Fields, entry_of, error, kind};
 use weir_tests::python;
+use weir_tests::stock::Client;
+use weir_tests::wait::PATIENCE;
 use weir_tests::weir::Home;
 
 /// The limit that weir tells its clients, by default.
@@ -27,4 +30,39 @@ fn whatever_a_stock_client_lets_through_is_taken() {
     assert!(said.iter().filter(|line| line["received"].is_i64()).all(|line| line["same"] == json!(true)));
     assert!(of("refused").contains(&(MAX + 1)), "the client knows the limit: {said:?}");
     assert_eq!(said.iter().filter(|line| line["failed"] != Value::Null).count(), 0);
+}
+
+#[test]
+fn the_largest_raw_send_that_is_stored_reaches_a_stock_consumer() {
+    const TOPIC: &str = "persistent://public/default/largest";
+    const LIMIT: usize = 64 << 10;
+    /// The largest frame that clients accept, less the overhead of a MESSAGE without an `ack_set`.
+    const LARGEST: usize = LIMIT + 10_240 - 128;
+    let weir = Home::new().set("limits.max-message-size=64KiB").start();
+    let mut connection = Connection::open(weir.pulsar);
+    assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
+    let metadata = || Fields::new().bytes(1, "p").int(2, 0).int(3, 1);
+    let payload = vec![b'x'; LIMIT];
+    // The key brings the entry to this size.
+    let padded = |metadata: Fields, bytes: usize| {
+        let with_key = |length| entry_of(metadata.clone().bytes(6, "k".repeat(length)), &payload);
+        with_key(1000 + bytes - with_key(1000).len())
+    };
+    // Each 64 messages of a batch take 11 bytes in an `ack_set`.
+    for (entry, is_stored) in [
+        (entry_of(metadata(), &vec![b'x'; LIMIT + 1]), false),
+        (padded(metadata(), LARGEST - 10), false),
+        (padded(metadata(), LARGEST - 11), true),
+        (padded(metadata().int(11, 6400), LARGEST - 1099), false),
+        (padded(metadata().int(11, 6400), LARGEST - 1100), true),
+    ] {
+        let answer = connection.publish(1, 0, &entry);
+        let expected = if is_stored { kind::SEND_RECEIPT } else { kind::SEND_ERROR };
+        assert_eq!(answer.kind, expected, "{} bytes: {answer:?}", entry.len());
+        assert!(is_stored || answer.body.int(3) == Some(error::NOT_ALLOWED), "{answer:?}");
+    }
+    let Some(mut java) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    java.ask(&format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s")).unwrap();
+    let received = java.ask(&format!("receive\tas=c\twithin={}", (PATIENCE / 2).as_millis())).unwrap();
+    assert_eq!(received.unwrap()["payload"].len(), LIMIT);
 }

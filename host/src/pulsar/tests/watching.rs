@@ -139,8 +139,6 @@ async fn a_watch_that_is_refused_is_an_error_of_its_request_only() {
         ("(", ServerError::InvalidTopicName, "Invalid topics pattern: unclosed group"),
         ("public/default/(?!x).*", ServerError::NotAllowedError, "look-ahead"),
         (&long, ServerError::NotAllowedError, "longer than the maximum: 1000"),
-        // What the client says of itself comes with a listing.
-        (PATTERN, ServerError::NotAllowedError, "has not listed"),
     ];
     for (pattern, code, text) in cases {
         peer.send(watch(3, pattern, None)).await;
@@ -154,6 +152,61 @@ async fn a_watch_that_is_refused_is_an_error_of_its_request_only() {
     // Its id is free, and the connection works.
     peer.list(PATTERN, &[]).await;
     peer.watches(watch(3, PATTERN, None)).await;
+}
+
+#[tokio::test]
+async fn a_client_without_properties_watches_again_after_a_reconnect() {
+    let host = Host::start(Limits::default()).await;
+    host.create("orders", None, &[]).await;
+    let mut peer = host.greeted().await;
+    assert_eq!(peer.watches(watch(1, PATTERN, Some("00000000"))).await.topic, full(&["orders"]));
+    host.create("orders-2", None, &[]).await;
+    peer.told(&["orders-2"], &[]).await;
+}
+
+#[tokio::test]
+async fn a_client_with_unknown_properties_gets_hints_until_it_has_listed() {
+    let host = Host::start(Limits::default()).await;
+    host.create("orders-hidden", None, &[("env", "test")]).await;
+    let mut peer = host.connect().await;
+    peer.send(CommandConnect { client_version: "Pulsar-Java-v4.2.4".into(), ..connect() }).await;
+    assert!(matches!(peer.command().await, Command::Connected(_)));
+    let again = || watch(1, PATTERN, Some("00000000"));
+    let success = peer.watches(again()).await;
+    assert_eq!((success.topic, &*success.topics_hash), (vec![], "00000000"));
+    assert_eq!(peer.told(&[], &[]).await, "unknown");
+    peer.send(again()).await;
+    assert!(matches!(peer.command().await, Command::Error(_)));
+    assert_eq!(peer.list(PATTERN, &[("env", "prod")]).await.0, full(&[]));
+
+    host.create("orders-1", None, &[("env", "prod")]).await;
+    assert_eq!(peer.told(&[], &[]).await, "unknown");
+    assert_eq!(peer.watches(again()).await.topic, full(&["orders-1"]));
+    host.create("orders-2", None, &[("env", "prod")]).await;
+    peer.told(&["orders-2"], &[]).await;
+
+    // A second consumer of the same pattern has another list, so it does not get the properties of the first.
+    assert_eq!(peer.watches(watch(2, PATTERN, Some("00000000"))).await.topic, full(&[]));
+    assert_eq!(peer.told(&[], &[]).await, "unknown");
+}
+
+#[tokio::test]
+async fn a_pattern_for_one_name_can_be_watched() {
+    let rule = Rule { properties: properties(&[("env", "prod")]), ..Rule::default() };
+    let host = Host::start_with(Limits::default(), Config { rules: vec![rule], ..Config::default() }).await;
+    for (version, topic, pattern) in [
+        ("test", "a.1", r"^\Qpersistent://public/default/a.1\E$"),
+        ("Pulsar-Java-v4.2.4", "b.1", r"^persistent://public/default/b\.1$"),
+    ] {
+        let mut peer = host.connect().await;
+        peer.send(CommandConnect { client_version: version.into(), ..connect() }).await;
+        assert!(matches!(peer.command().await, Command::Connected(_)));
+        let (_, hash) = peer.list(pattern, &[]).await;
+        peer.watches(watch(1, pattern, Some(&hash))).await;
+        host.create(topic, Some(1), &[]).await;
+        let hash = peer.told(&[&format!("{topic}-partition-0")], &[]).await;
+        assert_eq!(peer.list(pattern, &[]).await.1, hash);
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,164 @@
+//! Memory budget for the large requests and responses of one listener.
+//!
+//! A connection reserves memory before it holds a large buffer, and waits if the budget is used up. A peer that stops
+//! reading would make all others wait, so [`EvictingSocket`] disconnects it, but only while others are waiting.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep};
+
+/// Size of a listener's budget. A larger buffer takes the whole budget.
+pub(crate) const BUDGET_BYTES: u32 = 128 << 20;
+
+/// Buffers up to this size need no reservation. The connection limits bound their total.
+pub(crate) const SMALL_BUFFER_BYTES: usize = 64 << 10;
+
+/// How long a peer may make no progress while it holds memory that other connections wait for.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Bytes that the connections of a listener share, granted in the order of the requests.
+pub(crate) struct BufferBudget {
+    free: Arc<Semaphore>,
+    waiters: AtomicUsize,
+}
+
+impl Default for BufferBudget {
+    fn default() -> Self {
+        Self { free: Arc::new(Semaphore::new(BUDGET_BYTES as usize)), waiters: AtomicUsize::new(0) }
+    }
+}
+
+impl BufferBudget {
+    /// Waits until `bytes` are free. Dropping the permit frees them again.
+    pub(crate) async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(BUDGET_BYTES);
+        if let Ok(permit) = Arc::clone(&self.free).try_acquire_many_owned(bytes) {
+            return permit;
+        }
+        self.waiters.fetch_add(1, Ordering::Relaxed);
+        let _waiting = Waiter(&self.waiters);
+        Arc::clone(&self.free).acquire_many_owned(bytes).await.expect("the semaphore is never closed")
+    }
+
+    /// Whether a connection is waiting in [`reserve`](Self::reserve).
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiters.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// Leaves the count of waiters when it is dropped, which covers cancelled waits.
+struct Waiter<'b>(&'b AtomicUsize);
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Whether a stalled connection keeps other connections waiting.
+pub(crate) type BlocksOthers = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// A socket whose writes fail once they have been blocked for [`STALL_TIMEOUT`] while it keeps others waiting.
+pub(crate) struct EvictingSocket<S> {
+    socket: S,
+    blocks_others: BlocksOthers,
+    /// Runs while a write is blocked.
+    stalled: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> EvictingSocket<S> {
+    pub(crate) fn new(socket: S, blocks_others: BlocksOthers) -> Self {
+        Self { socket, blocks_others, stalled: None }
+    }
+
+    fn check(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if written.is_ready() {
+            self.stalled = None;
+            return written;
+        }
+        let timer = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT)));
+        while timer.as_mut().poll(cx).is_ready() {
+            if (self.blocks_others)() {
+                let reason = "the peer does not read its responses, and other connections wait for memory";
+                tracing::warn!(reason, "closing a connection");
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
+            }
+            timer.as_mut().reset(Instant::now() + STALL_TIMEOUT);
+        }
+        Poll::Pending
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for EvictingSocket<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_read(cx, into)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for EvictingSocket<S> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.socket).poll_write(cx, bytes);
+        this.check(cx, written)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.socket).poll_write_vectored(cx, bytes);
+        this.check(cx, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stalled_peer_is_evicted_only_while_another_connection_waits() {
+        let budget = Arc::new(BufferBudget::default());
+        let held = budget.reserve(usize::MAX).await;
+        let (near, _far) = tokio::io::duplex(1);
+        let (checked, mut checks) = tokio::sync::mpsc::unbounded_channel();
+        let watched = Arc::clone(&budget);
+        let blocks_others = move || {
+            let has_waiters = watched.has_waiters();
+            checked.send(has_waiters).unwrap();
+            has_waiters
+        };
+        let mut socket = EvictingSocket::new(near, Arc::new(blocks_others));
+        let writing = tokio::spawn(async move {
+            let _held = held;
+            socket.write_all(b"unread").await
+        });
+        assert_eq!(checks.recv().await, Some(false));
+        assert!(!writing.is_finished());
+        drop(budget.reserve(1).await);
+        assert_eq!(writing.await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert!(!budget.has_waiters());
+    }
+}

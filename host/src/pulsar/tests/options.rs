@@ -1,0 +1,87 @@
+//! Fields of the lookup, producer and schema commands: each has an effect or is rejected.
+
+use weir_wire::pulsar::command::{CommandGetOrCreateSchema, CommandGetSchema, Schema, SchemaType};
+
+use super::*;
+
+const NOT_ALLOWED: i32 = ServerError::NotAllowedError as i32;
+
+#[tokio::test]
+async fn options_that_cannot_be_honoured_are_rejected() {
+    let host = Host::start(Limits::default()).await;
+    let mut peer = host.greeted().await;
+    for (name, error) in [("", None), (" ", None), ("external", Some(NOT_ALLOWED))] {
+        peer.send(CommandLookupTopic { advertised_listener_name: Some(name.into()), ..lookup("t", 1) }).await;
+        let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("no lookup") };
+        assert_eq!(answer.error, error, "{name:?}");
+    }
+    let unknown_values: [(Command, &str); 2] = [
+        (
+            CommandProducer { topic: "t".into(), producer_access_mode: Some(4), ..Default::default() }.into(),
+            "producer_access_mode 4",
+        ),
+        (
+            CommandGetTopicsOfNamespace {
+                namespace: "public/default".into(),
+                mode: Some(3),
+                ..Default::default()
+            }
+            .into(),
+            "mode 3",
+        ),
+    ];
+    for (request, named) in unknown_values {
+        peer.send(request).await;
+        let Command::Error(error) = peer.command().await else { panic!("{named} was accepted") };
+        assert!(error.error == NOT_ALLOWED && error.message.contains(named), "{error:?}");
+    }
+    peer.producer("t", 0).await;
+    let marker = MessageMetadata { marker_type: Some(10), ..MessageMetadata::default() };
+    for (send, entry, named) in [
+        (CommandSend { marker: Some(true), ..Default::default() }, message(b"x"), "marker"),
+        (CommandSend::default(), entry::write(&marker, b"x"), "marker"),
+        (
+            CommandSend { message_id: Some(MessageIdData::default()), ..Default::default() },
+            message(b"x"),
+            "message_id",
+        ),
+        (CommandSend { txnid_least_bits: Some(1), ..Default::default() }, message(b"x"), "transactions"),
+    ] {
+        let mut out = BytesMut::new();
+        frame::encode_with_payload(&send.into(), &entry, &mut out);
+        peer.write(&out).await;
+        let Command::SendError(error) = peer.command().await else { panic!("{named} was accepted") };
+        assert!(error.error == NOT_ALLOWED && error.message.contains(named), "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_initial_subscription_starts_at_the_earliest_message() {
+    let host = Host::start(Limits::default()).await;
+    let mut peer = host.greeted().await;
+    peer.producer("t", 1).await;
+    peer.publish(1, 0, &message(b"before")).await;
+    assert!(matches!(peer.command().await, Command::SendReceipt(_)));
+    let initial_subscription_name = Some("s".into());
+    peer.send(CommandProducer { topic: "t".into(), initial_subscription_name, ..Default::default() }).await;
+    assert!(matches!(peer.command().await, Command::ProducerSuccess(_)));
+    let stats = host.broker.stats(&weir_broker::TopicName::new("t").unwrap()).await.unwrap();
+    assert_eq!(stats.subscriptions["s"].msg_backlog, 1);
+}
+
+#[tokio::test]
+async fn every_schema_version_that_a_producer_gets_can_be_looked_up() {
+    let host = Host::start(Limits::default()).await;
+    let mut peer = host.greeted().await;
+    peer.producer("t", 1).await;
+    // Plain bytes stay plain bytes when the topic has a schema.
+    for kind in [SchemaType::None, SchemaType::String, SchemaType::None] {
+        let schema = Schema { schema_type: kind as i32, ..Schema::default() };
+        peer.send(CommandGetOrCreateSchema { topic: "t".into(), schema, ..Default::default() }).await;
+        let Command::GetOrCreateSchemaResponse(given) = peer.command().await else { panic!("no version") };
+        let schema_version = given.schema_version;
+        peer.send(CommandGetSchema { request_id: 2, topic: "t".into(), schema_version }).await;
+        let Command::GetSchemaResponse(found) = peer.command().await else { panic!("no schema") };
+        assert_eq!(found.schema.map(|schema| schema.schema_type), Some(kind as i32));
+    }
+}
