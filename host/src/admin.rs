@@ -27,10 +27,12 @@ mod namespaces;
 mod no_body;
 mod offload;
 mod parameters;
+mod paths;
 mod policies;
 mod properties;
 mod quarantine;
 mod replay;
+mod responses;
 mod retention;
 mod rocketmq;
 mod schemas;
@@ -60,6 +62,7 @@ use weir_broker::queues::Queues;
 use weir_broker::{Bindings, Broker, Domain, Listing};
 use weir_extension::Extensions;
 
+use crate::buffers::BufferBudget;
 use crate::config::{Config, Limits};
 use crate::metrics::Metrics;
 use crate::pulsar::Advertised;
@@ -118,8 +121,13 @@ pub(crate) async fn serve(
     start: Arc<Start>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let listener = Bounded::new(listener, limits.admin_connections, limits.admin_idle);
-    let service = Router::new().fallback(starting::answer).with_state(start);
+    let listener = Bounded::new(listener, limits.admin_connections, limits.admin_idle, start.blocks_others());
+    let service = Router::new()
+        .fallback(starting::answer)
+        .layer(middleware::from_fn(paths::normalize))
+        .layer(middleware::from_fn(log))
+        .layer(middleware::from_fn(linger::read_to_the_end))
+        .with_state(start);
     let service = service.into_make_service_with_connect_info::<SocketAddr>();
     // Axum knows the peer's address behind its own wrapper only.
     axum::serve(listener.tap_io(|_peer| ()), service).with_graceful_shutdown(stop.cancelled_owned()).await
@@ -127,22 +135,24 @@ pub(crate) async fn serve(
 
 /// Ends the start: from here on, calls are answered.
 pub(crate) fn open(start: &Start, admin: Arc<Admin>) {
-    start.serve(router(admin));
+    let listing = Arc::clone(&admin.listing);
+    start.serve(router(admin, start.budget()), listing);
 }
 
 /// All addresses.
-pub(crate) fn router(admin: Arc<Admin>) -> Router {
+fn router(admin: Arc<Admin>, budget: Arc<BufferBudget>) -> Router {
     let body = admin.config.limits.admin_body.bytes();
     let with_token = middleware::from_fn_with_state(Arc::clone(&admin), auth::registrations);
-    served(extending().map(|routes| routes.route_layer(with_token)))
-        .with_page()
+    let api = served(extending().map(|routes| routes.route_layer(with_token)));
+    let calls: Arc<[api::Call]> = api.calls().into();
+    let response_limits = Arc::new(responses::ResponseLimits::new(&calls, budget));
+    api.with_page()
         .fallback(unserved::answer)
         .method_not_allowed_fallback(no_such_method)
         .layer(DefaultBodyLimit::max(body))
-        .layer(middleware::from_fn(parameters::are_known))
+        .layer(middleware::from_fn_with_state(response_limits, responses::limit))
+        .layer(middleware::from_fn_with_state(calls, parameters::are_known))
         .layer(middleware::map_response(errors::in_json))
-        .layer(middleware::from_fn(log))
-        .layer(middleware::from_fn(linger::read_to_the_end))
         .with_state(admin)
 }
 

@@ -176,6 +176,8 @@ impl Admin {
             .expect("an http address has a path: checked when the client was made")
             .pop_if_empty()
             .extend(path);
+        // Pulsar and weir read a `+` in a topic's name as a space.
+        url.set_path(&url.path().replace('+', "%2B"));
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }

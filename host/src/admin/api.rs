@@ -15,14 +15,16 @@ use super::Admin;
 /// A call as the page describes it.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
-    method: &'static str,
+    pub(super) method: &'static str,
     /// With names in braces, as in `/clusters/{cluster}`.
-    path: String,
+    pub(super) path: String,
     summary: &'static str,
     /// The parameters behind its `?`.
-    query: &'static [&'static str],
+    pub(super) query: &'static [&'static str],
     /// What is in its body.
     body: Option<&'static str>,
+    /// Whether `listing.memory` bounds its response.
+    pub(super) is_listing: bool,
 }
 
 /// What is served at one address, a method each.
@@ -49,7 +51,8 @@ macro_rules! methods {
                     summary: &'static str,
                 ) -> Self {
                     self.router = self.router.$function(handler);
-                    let call = Call { method: $method, path: String::new(), summary, query: &[], body: None };
+                    let (path, query) = (String::new(), &[]);
+                    let call = Call { method: $method, path, summary, query, body: None, is_listing: false };
                     self.calls.push(call);
                     self
                 }
@@ -64,6 +67,12 @@ impl Calls {
     /// The parameters that the last method takes.
     pub(super) fn query(mut self, names: &'static [&'static str]) -> Self {
         self.calls.last_mut().expect("there is a method").query = names;
+        self
+    }
+
+    /// Marks the last method as a topic listing, whose response `listing.memory` bounds.
+    pub(super) fn listing(mut self) -> Self {
+        self.calls.last_mut().expect("there is a method").is_listing = true;
         self
     }
 
@@ -113,6 +122,11 @@ impl Api {
         self
     }
 
+    /// The table.
+    pub(super) fn calls(&self) -> &[Call] {
+        &self.calls
+    }
+
     /// The routes, and one for the page about all of them, itself among them.
     pub(super) fn with_page(mut self) -> Router<Arc<Admin>> {
         let itself = get(|| async {}, "This page, in OpenAPI 3.1");
@@ -130,7 +144,7 @@ const PAGE: &str = "/openapi.json";
 pub(super) fn document(calls: &[Call]) -> Value {
     let mut paths = Map::new();
     for call in calls {
-        let Call { method, path, summary, query, body } = call;
+        let Call { method, path, summary, query, body, .. } = call;
         let parameter = |name: &str, place: &str| json!({ "name": name, "in": place, "required": place == "path", "schema": { "type": "string" } });
         let named = path.split('{').skip(1).filter_map(|part| part.split('}').next());
         let named = named.map(|name| parameter(name, "path"));

@@ -3,11 +3,12 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{Api, get};
 use super::errors::Refusal;
-use super::names::One;
+use super::names::{One, Params};
 use super::{Admin, Shared, status};
 
 pub(super) fn routes() -> Api {
@@ -21,8 +22,8 @@ pub(super) fn routes() -> Api {
         .route("/brokers/configuration", get(no_names, "Settings that can be changed while it runs: none"))
         .route("/brokers/configuration/values", get(no_values, "Such settings that were changed: none"))
         .route("/brokers/configuration/runtime", get(runtime, "Of Pulsar's settings, the cluster's name"))
-        .route("/brokers/health", get(health, "Whether clients may come"))
-        .route("/brokers/ready", get(health, "The same"))
+        .route("/brokers/health", get(health, "Whether clients may come").query(&["brokerId"]))
+        .route("/brokers/ready", get(health, "The same").query(&["brokerId"]))
 }
 
 async fn clusters(State(admin): Shared) -> Json<Vec<String>> {
@@ -81,8 +82,23 @@ async fn runtime(State(admin): Shared) -> Json<Value> {
     Json(json!({ "clusterName": admin.config.broker.cluster }))
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct HealthParams {
+    #[serde(default)]
+    broker_id: String,
+}
+
 /// Pulsar's readiness address: `ok`, or 503 with the reason that weir's own gives.
-async fn health(State(admin): Shared) -> Result<&'static str, Refusal> {
+async fn health(
+    State(admin): Shared,
+    Params(HealthParams { broker_id }): Params<HealthParams>,
+    headers: HeaderMap,
+) -> Result<&'static str, Refusal> {
+    // The list of brokers gives the admin address as the id, and a lookup gives the Pulsar address.
+    if !["", &host(&headers), &admin.pulsar_address()].contains(&broker_id.as_str()) {
+        return Err(Refusal::not_found(format!("broker {broker_id:?} does not exist")));
+    }
     match status::unready(&admin).await {
         None => Ok("ok"),
         Some(reason) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)),

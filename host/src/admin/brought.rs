@@ -11,17 +11,19 @@ use super::errors::Refusal;
 use super::names::from_json;
 use super::{Admin, message_ttl, offload, retention, schemas};
 
-/// What says how a namespace is spread over brokers, and what every namespace of weir has.
-const OF_ONE_BROKER: &[&str] = &["bundles", "deleted", "migrated"];
+/// What says how a namespace is spread over brokers.
+const OF_ONE_BROKER: &[&str] = &["bundles"];
 
 /// The clusters that a namespace is in: there is one.
 const CLUSTERS: &[&str] = &["replication_clusters", "allowed_clusters"];
 
 /// What else clients send where nobody has said anything: up to 2.7 two of them were other than nothing.
 const UNSAID: &[(&str, &str)] = &[
+    ("deleted", "false"),
     ("encryption_required", "false"),
     ("is_allow_auto_update_schema", "true"),
     ("is_allow_auto_update_schema_with_replicator", "true"),
+    ("migrated", "false"),
     ("schema_auto_update_compatibility_strategy", "\"Full\""),
     ("schema_validation_enforced", "false"),
     ("subscription_auth_mode", "\"None\""),
@@ -56,7 +58,7 @@ impl Brought {
     ///
     /// # Errors
     /// When something else is said: whoever did would rely on it.
-    pub(super) fn read(admin: &Admin, of: &PolicyOf, body: &[u8]) -> Result<Self, Refusal> {
+    pub(super) fn read(admin: &Admin, body: &[u8]) -> Result<Self, Refusal> {
         let body = body.trim_ascii();
         if matches!(body, b"" | b"null") {
             return Ok(Self::default());
@@ -82,7 +84,7 @@ impl Brought {
             deduplication: said.deduplication,
             schema_compatibility: said.schema_compatibility_strategy.and_then(schemas::Said::strategy),
         };
-        let offload = said.offload_policies.unwrap_or_default().read(admin, of)?;
+        let offload = said.offload_policies.unwrap_or_default().read(admin)?;
         let number = |said: Option<i64>| said.filter(|said| *said != -1);
         let offload = OffloadPolicy {
             threshold_bytes: number(said.offload_threshold).or(offload.threshold_bytes),

@@ -34,6 +34,11 @@ impl Refusal {
         Self::new(StatusCode::CONFLICT, reason)
     }
 
+    /// An option or a call that Pulsar has and weir does not. Pulsar's clients show the reason of this status.
+    pub(super) fn unsupported(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, reason)
+    }
+
     pub(super) fn unavailable() -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "weir is stopping")
     }
@@ -99,7 +104,8 @@ impl From<BrokerError> for Refusal {
             | BrokerError::NotAllowed(_) => StatusCode::CONFLICT,
             BrokerError::Schema(SchemaError::Incompatible(_)) => StatusCode::CONFLICT,
             BrokerError::Schema(SchemaError::Invalid { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
-            BrokerError::InUse(_) | BrokerError::InvalidName(_) => StatusCode::PRECONDITION_FAILED,
+            BrokerError::InvalidName(error) => of_name(error),
+            BrokerError::InUse(_) => StatusCode::PRECONDITION_FAILED,
             BrokerError::Invalid(_) | BrokerError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
             BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             BrokerError::Closing(_)
@@ -213,8 +219,12 @@ impl From<Unavailable> for Refusal {
 
 impl From<NameError> for Refusal {
     fn from(error: NameError) -> Self {
-        Self::new(StatusCode::PRECONDITION_FAILED, error.to_string())
+        Self::new(of_name(&error), error.to_string())
     }
+}
+
+fn of_name(error: &NameError) -> StatusCode {
+    if error.is_too_long { StatusCode::BAD_REQUEST } else { StatusCode::PRECONDITION_FAILED }
 }
 
 impl From<JsonRejection> for Refusal {

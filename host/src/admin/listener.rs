@@ -16,6 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
+use crate::buffers::{BlocksOthers, EvictingSocket};
+
 /// What a peer must send and take together within `limits.admin-idle`: a small call and its answer. A byte
 /// a second is less.
 const LEAST_BYTES: u64 = 256;
@@ -25,13 +27,19 @@ pub(super) struct Bounded {
     listener: TcpListener,
     free: Arc<Semaphore>,
     idle: Duration,
+    blocks_others: BlocksOthers,
 }
 
 impl Bounded {
     /// At most `connections` at a time, each closed after `idle` without progress.
-    pub(super) fn new(listener: TcpListener, connections: usize, idle: Duration) -> Self {
+    pub(super) fn new(
+        listener: TcpListener,
+        connections: usize,
+        idle: Duration,
+        blocks_others: BlocksOthers,
+    ) -> Self {
         let free = Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
-        Self { listener, free, idle }
+        Self { listener, free, idle, blocks_others }
     }
 }
 
@@ -43,6 +51,7 @@ impl Listener for Bounded {
         let permit = Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed");
         // Pauses when the system gives no socket, and tries again.
         let (socket, peer) = Listener::accept(&mut self.listener).await;
+        let socket = EvictingSocket::new(socket, Arc::clone(&self.blocks_others));
         let until = Box::pin(tokio::time::sleep(self.idle));
         (Peer { socket, idle: self.idle, until, moved: 0, _permit: permit }, peer)
     }
@@ -54,7 +63,7 @@ impl Listener for Bounded {
 
 /// A connection that has to move on.
 pub(super) struct Peer {
-    socket: TcpStream,
+    socket: EvictingSocket<TcpStream>,
     idle: Duration,
     /// When it must have moved [`LEAST_BYTES`].
     until: Pin<Box<Sleep>>,

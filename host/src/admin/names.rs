@@ -1,7 +1,6 @@
 //! Names and parameters out of addresses.
 //!
-//! A topic is one segment of the address, percent-encoded once; what comes out of that is its name,
-//! spelled as it was created.
+//! After [`paths`](super::paths), a name is one segment of the address, percent-encoded once.
 
 use std::sync::Arc;
 
@@ -46,8 +45,14 @@ pub(super) struct One(pub(super) String);
 pub(super) struct Sent(pub(super) Bytes);
 
 /// A body of JSON, whatever its content type: `pulsar-admin` has several for the same.
+///
+/// Where an object is expected, `null` is the empty one: Go's admin library sends it for an empty map.
 pub(super) fn from_json<T: DeserializeOwned>(body: &[u8], expected: &str) -> Result<T, Refusal> {
     weir_text::json::from_slice(body)
+        .or_else(|error| match weir_text::json::from_slice::<()>(body) {
+            Ok(()) => serde_json::from_slice(b"{}").or(Err(error)),
+            Err(_) => Err(error),
+        })
         .map_err(|error| Refusal::bad_request(format!("the body is not {expected}: {error}")))
 }
 

@@ -30,12 +30,14 @@ pub(super) fn routes() -> Api {
         .body(CLUSTERS)
         .post(update_tenant, "Say in which clusters it may be: there is one")
         .body(CLUSTERS)
-        .delete(delete_tenant, "Delete a tenant that has no namespaces");
+        .delete(delete_tenant, "Delete a tenant that has no namespaces")
+        .query(&["force"]);
     let namespace = get(policies, "The policies of a namespace that weir has")
         .put(create_namespace, "Make a namespace")
         .body("its policies, or nothing")
-        .delete(delete_namespace, "Delete a namespace that has no topics");
-    let topics = get(topics, "Topics of a namespace, as a client of a pattern may see them");
+        .delete(delete_namespace, "Delete a namespace that has no topics")
+        .query(&["force"]);
+    let topics = get(topics, "Topics of a namespace, as a client of a pattern may see them").listing();
     Api::new()
         .route("/tenants", get(tenants, "All tenants"))
         .route("/tenants/{tenant}", tenant)
@@ -60,7 +62,7 @@ pub(super) fn routes() -> Api {
 
 /// weir's own.
 pub(super) fn all_topics() -> Api {
-    let all = get(all_of, "All topics of a namespace, whatever the lister in force would show");
+    let all = get(all_of, "All topics of a namespace, whatever the lister in force would show").listing();
     Api::new().route("/topics/{tenant}/{namespace}", all)
 }
 
@@ -110,8 +112,12 @@ async fn update_tenant(State(admin): Shared, one: One, Sent(body): Sent) -> Resu
     tenant(State(admin), one).await.map(|_| StatusCode::NO_CONTENT)
 }
 
-async fn delete_tenant(State(admin): Shared, One(tenant): One) -> Result<StatusCode, Refusal> {
-    admin.broker.delete_tenant(&tenant).await.map_err(not_empty)?;
+async fn delete_tenant(
+    State(admin): Shared,
+    One(tenant): One,
+    Params(params): Params<DeleteParams>,
+) -> Result<StatusCode, Refusal> {
+    admin.broker.delete_tenant(&tenant).await.map_err(|error| not_empty(error, params.force))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -138,9 +144,18 @@ fn check_clusters(admin: &Admin, body: &[u8]) -> Result<(), Refusal> {
     }
 }
 
-/// Pulsar says 409 where something holds others, and 412 where somebody uses it.
-fn not_empty(error: BrokerError) -> Refusal {
+#[derive(Deserialize)]
+struct DeleteParams {
+    #[serde(default)]
+    force: bool,
+}
+
+/// Pulsar says 409 where something holds others, and 412 where somebody uses it. By default it rejects `force` too.
+fn not_empty(error: BrokerError, force: bool) -> Refusal {
     match error {
+        BrokerError::InUse(reason) if force => {
+            Refusal::unsupported(format!("{reason}, and force is not supported; delete its contents first"))
+        }
         BrokerError::InUse(reason) => Refusal::conflict(reason),
         other => other.into(),
     }
@@ -160,7 +175,7 @@ async fn create_namespace(
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
     let of = PolicyOf::Namespace(namespace.clone());
-    let brought = Brought::read(&admin, &of, &body)?;
+    let brought = Brought::read(&admin, &body)?;
     admin.broker.create_namespace(&namespace).await?;
     brought.keep(&admin, of).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -174,8 +189,9 @@ async fn unload(State(admin): Shared, InNamespace(namespace): InNamespace) -> Re
 async fn delete_namespace(
     State(admin): Shared,
     InNamespace(namespace): InNamespace,
+    Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, Refusal> {
-    admin.broker.delete_namespace(&namespace).await.map_err(not_empty)?;
+    admin.broker.delete_namespace(&namespace).await.map_err(|error| not_empty(error, params.force))?;
     Ok(StatusCode::NO_CONTENT)
 }
 

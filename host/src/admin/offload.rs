@@ -30,6 +30,11 @@ fn driver(to: &str) -> Option<&'static str> {
     }
 }
 
+/// The bucket or container in an address of ours.
+fn bucket(to: &str) -> Option<&str> {
+    to.split_once("://").and_then(|(_, rest)| rest.split('/').next()).filter(|bucket| !bucket.is_empty())
+}
+
 /// Below a topic.
 pub(super) fn of_topics() -> Api {
     let offload = get(status, "How the last offload stands")
@@ -212,9 +217,9 @@ async fn remove_topic_policy(state: Shared, Named(name): Named) -> Result<Status
 }
 
 async fn set(state: Shared, of: PolicyOf, body: &Sent) -> Result<StatusCode, Refusal> {
-    let said: Policies =
+    let said: Option<Policies> =
         from_json(&body.0, "offload policies, as in {\"managedLedgerOffloadThresholdInBytes\": 0}")?;
-    let policy = said.read(&state.0, &of)?;
+    let policy = said.ok_or_else(|| Refusal::bad_request("the offload policies are null"))?.read(&state.0)?;
     change(state, of, move |now| *now = policy).await
 }
 
@@ -243,15 +248,18 @@ pub(super) struct Policies {
     managed_ledger_offload_deletion_lag_in_millis: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_ledger_offloaded_read_priority: Option<String>,
+    /// Settings of the object store, and tuning of Pulsar's offloaders (threads, buffer sizes), which is only a hint.
+    #[serde(flatten)]
+    others: Map<String, Value>,
 }
 
 impl Policies {
     pub(super) fn show(admin: &Admin, policy: &OffloadPolicy) -> Self {
         let to = &admin.config.offload.to;
-        let bucket = to.split_once("://").map(|(_, rest)| rest.split('/').next().unwrap_or_default());
         Self {
             managed_ledger_offload_driver: driver(to).map(str::to_owned),
-            managed_ledger_offload_bucket: bucket.filter(|bucket| !bucket.is_empty()).map(str::to_owned),
+            managed_ledger_offload_bucket: bucket(to).map(str::to_owned),
+            others: Map::new(),
             managed_ledger_offload_threshold_in_bytes: policy.threshold_bytes,
             managed_ledger_offload_threshold_in_seconds: policy.threshold_seconds,
             managed_ledger_offload_deletion_lag_in_millis: policy.deletion_lag_millis,
@@ -265,7 +273,45 @@ impl Policies {
         }
     }
 
-    pub(super) fn read(self, admin: &Admin, of: &PolicyOf) -> Result<OffloadPolicy, Refusal> {
+    /// Returns a field that selects another object store, or other credentials, than the configuration does.
+    fn foreign_setting(&self, admin: &Admin) -> Option<&str> {
+        let offload = &admin.config.offload;
+        let own_bucket = bucket(&offload.to).unwrap_or_default();
+        if let Some(named) = &self.managed_ledger_offload_driver {
+            let named = if named.eq_ignore_ascii_case("S3") { "aws-s3" } else { named };
+            if !driver(&offload.to).is_some_and(|own| own.eq_ignore_ascii_case(named)) {
+                return Some("managedLedgerOffloadDriver");
+            }
+        }
+        if self
+            .managed_ledger_offload_bucket
+            .as_ref()
+            .is_some_and(|named| !["", own_bucket].contains(&&**named))
+        {
+            return Some("managedLedgerOffloadBucket");
+        }
+        // Pulsar has each of these several times, with the prefixes of its drivers.
+        let configured = [
+            ("OffloadBucket", own_bucket),
+            ("OffloadRegion", &offload.region),
+            ("ServiceEndpoint", &offload.endpoint),
+            ("fileSystemURI", &offload.to),
+            ("fileSystemProfilePath", ""),
+            ("CredentialId", ""),
+            ("CredentialSecret", ""),
+            ("OffloadRole", ""),
+            ("ServiceAccountKeyFile", ""),
+            ("ExtraConfigurations", ""),
+        ];
+        let is_unset = |value: &Value| value.is_null() || value == "" || *value == json!({});
+        let mut given = self.others.iter().filter(|(_, value)| !is_unset(value));
+        let foreign = given.find(|(field, value)| {
+            configured.iter().any(|(suffix, own)| field.ends_with(suffix) && value.as_str() != Some(own))
+        });
+        foreign.map(|(field, _)| field.as_str())
+    }
+
+    pub(super) fn read(self, admin: &Admin) -> Result<OffloadPolicy, Refusal> {
         let refuse = |reason: String| Refusal::new(StatusCode::PRECONDITION_FAILED, reason);
         if let Some(driver) = &self.managed_ledger_offload_driver
             && !DRIVERS.iter().any(|known| known.eq_ignore_ascii_case(driver))
@@ -281,16 +327,11 @@ impl Policies {
                 return Err(refuse(format!("{other:?} is no read priority; {expected}")));
             }
         };
-        let to = &admin.config.offload.to;
-        if let Some(bucket) =
-            self.managed_ledger_offload_bucket.filter(|bucket| !to.contains(bucket.as_str()))
-        {
-            tracing::warn!(
-                ?of,
-                bucket,
-                to,
-                "an offload policy names another bucket; all ledgers go to offload.to"
-            );
+        if let Some(field) = self.foreign_setting(admin) {
+            return Err(refuse(format!(
+                "{field} differs from weir's configuration: all ledgers go to one object store (offload.to), with one \
+                 set of credentials; leave the field out"
+            )));
         }
         Ok(OffloadPolicy {
             threshold_bytes: self.managed_ledger_offload_threshold_in_bytes,

@@ -1,24 +1,31 @@
 //! Parameters that no call has are refused: passed over, a slip of the pen turns a listing of some topics into one of
 //! all, or a deletion of a candidate into one of what is in force.
 
-use axum::extract::{Query, Request};
+use std::sync::Arc;
+
+use axum::extract::{MatchedPath, Query, Request, State};
+use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
+use super::api::Call;
 use super::errors::Refusal;
-use super::properties;
+use super::{paths, properties};
 use crate::config::nearest;
 
-/// Those that have an effect on one call or another: whoever adds a parameter to a call adds it here. What a call of
-/// weir's own takes, it checks itself.
+/// Those that have an effect on one call or another: whoever adds a parameter to a call adds it here.
 pub(super) const TAKEN: &[&str] = &[
     "after",
     "again",
     "all",
     "applied",
+    "brokerId",
+    "bundle",
     "checkAllowAutoCreation",
     "class",
     "count",
+    "excludeConsumers",
+    "excludePublishers",
     "follow",
     "force",
     "from",
@@ -28,11 +35,13 @@ pub(super) const TAKEN: &[&str] = &[
     "key",
     "limit",
     "lines",
+    "listenerName",
     "message",
     "messagePosition",
     "messageTTL",
     "mode",
     "pattern",
+    "perPartition",
     "properties",
     "sample",
     "scope",
@@ -41,29 +50,67 @@ pub(super) const TAKEN: &[&str] = &[
     "topic",
 ];
 
-/// Refuses calls of weir's own with a parameter that none has, and Pulsar's with one that is almost one of these: its
-/// clients send others that change nothing here, and later ones will send more.
+/// Pulsar's flags that weir cannot honour, with the reason. Only `false` is accepted.
+const UNSUPPORTED_FLAGS: &[(&str, &str)] = &[
+    ("isGlobal", "global policies belong to geo-replication, which is not served; set a local policy"),
+    ("metadata", "weir's ledgers have no BookKeeper metadata"),
+    ("replicated", "replicated subscriptions belong to geo-replication, which is not served"),
+];
+
+/// Parameters whose value is a name.
+const NAMES: &[&str] = &["class", "group", "scope", "subscription", "topic"];
+
+/// Rejects a parameter that one of weir's own calls does not have. Pulsar ignores unknown parameters, and its clients
+/// send some that change nothing on one broker, so its calls reject only unsupported flags and misspellings.
 ///
 /// What is not UTF-8 in percent-encoding is refused too: read as something else, it would name something else.
-pub(super) async fn are_known(request: Request, next: Next) -> Response {
+pub(super) async fn are_known(State(calls): State<Arc<[Call]>>, request: Request, next: Next) -> Response {
+    match check(&calls, &request) {
+        Ok(()) => next.run(request).await,
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+fn check(calls: &[Call], request: &Request) -> Result<(), Refusal> {
     let query = request.uri().query().unwrap_or_default();
     if let Some(part) = query.split('&').find(|part| properties::decode(part).is_none()) {
-        return Refusal::bad_request(format!("{part:?} is not UTF-8 in percent-encoding")).into_response();
+        return Err(Refusal::bad_request(format!("{part:?} is not UTF-8 in percent-encoding")));
     }
     // What is no query is refused by whoever reads it.
     let given = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
         .map_or_else(|_| Vec::new(), |given| given.0);
     let is_ours = request.uri().path().starts_with("/weir/");
-    let is_refused =
-        |name: &str| !TAKEN.contains(&name) && (is_ours || TAKEN.iter().any(|taken| is_slip(name, taken)));
-    match given.iter().find(|(name, _)| is_refused(name)) {
-        None => next.run(request).await,
-        Some((name, _)) => {
+    let own_call = call_of(calls, request).filter(|_| is_ours);
+    for (name, value) in &given {
+        let name = name.as_str();
+        paths::check_length("the name of a parameter", name)?;
+        if !TAKEN.contains(&name) && (is_ours || TAKEN.iter().any(|taken| is_slip(name, taken))) {
             let meant =
                 nearest(name, TAKEN).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
-            Refusal::bad_request(format!("no call has a parameter {name:?}{meant}")).into_response()
+            return Err(Refusal::bad_request(format!("no call has a parameter {name:?}{meant}")));
+        }
+        if let Some(call) = own_call.filter(|call| !call.query.contains(&name)) {
+            let known = if call.query.is_empty() { "none".to_owned() } else { call.query.join(", ") };
+            return Err(Refusal::bad_request(format!(
+                "unknown field `{name}` in the query; this call has {known}"
+            )));
+        }
+        if let Some((_, reason)) = UNSUPPORTED_FLAGS.iter().find(|(flag, _)| *flag == name)
+            && !(value.is_empty() || value.eq_ignore_ascii_case("false"))
+        {
+            return Err(Refusal::unsupported(format!("{name} must be false: {reason}")));
+        }
+        if NAMES.contains(&name) {
+            paths::check_length(&format!("the parameter {name}"), value)?;
         }
     }
+    Ok(())
+}
+
+fn call_of<'c>(calls: &'c [Call], request: &Request) -> Option<&'c Call> {
+    let route = request.extensions().get::<MatchedPath>()?.as_str();
+    let method = if request.method() == Method::HEAD { "get" } else { request.method().as_str() };
+    calls.iter().find(|call| call.path == route && call.method.eq_ignore_ascii_case(method))
 }
 
 /// Whether so few letters are wrong that nothing else can be meant.
@@ -78,19 +125,14 @@ mod tests {
     #[test]
     fn only_slips_of_the_pen_are_taken_for_one() {
         /// Sent by Pulsar's clients.
-        const PULSARS: [&str; 15] = [
+        const PULSARS: [&str; 10] = [
             "authoritative",
-            "bundle",
             "createLocalTopicOnly",
             "deleteSchema",
-            "excludeConsumers",
-            "excludePublishers",
             "getEarliestTimeInBacklog",
             "getPreciseBacklog",
             "getTotalNonContiguousDeletedMessagesRange",
-            "listenerName",
             "metadata",
-            "perPartition",
             "replicated",
             "subscriptionBacklogSize",
             "updateLocalTopicOnly",

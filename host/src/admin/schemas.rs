@@ -91,7 +91,7 @@ impl Shown {
 }
 
 async fn latest(State(admin): Shared, Named(topic): Named) -> Result<Json<Shown>, Refusal> {
-    let found = admin.broker.schemas(&topic).await?.pop();
+    let found = admin.broker.schema(&topic, None).await?;
     Shown::of(found.ok_or_else(not_found)?).map(Json)
 }
 
@@ -104,7 +104,7 @@ async fn version(
     let wanted: u64 = text.parse().map_err(|_the_text_is_shown| {
         Refusal::bad_request(format!("{text:?} is no version; expected a number"))
     })?;
-    let found = admin.broker.schemas(&topic).await?.into_iter().find(|schema| schema.version == wanted);
+    let found = admin.broker.schema(&topic, Some(wanted)).await?;
     Shown::of(found.ok_or_else(not_found)?).map(Json)
 }
 

@@ -1,7 +1,7 @@
 //! The admin address while weir starts: who asks whether it is ready is told what is waited for, and every other call
 //! waits for a moment.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -11,9 +11,11 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tower_service::Service as _;
+use weir_broker::Listing;
 
 use super::errors::Refusal;
 use super::status;
+use crate::buffers::{BlocksOthers, BufferBudget};
 
 /// How long a call waits for the end of the start before it is refused: most starts take less.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -24,11 +26,32 @@ pub(crate) struct Start {
     step: Mutex<&'static str>,
     /// All addresses, once they can be served.
     served: watch::Sender<Option<Router>>,
+    /// Memory for large responses. The listener needs it before the routes exist.
+    budget: Arc<BufferBudget>,
+    listing: OnceLock<Arc<Listing>>,
 }
 
 impl Start {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { step: Mutex::new("it begins"), served: watch::Sender::new(None) })
+        Arc::new(Self {
+            step: Mutex::new("it begins"),
+            served: watch::Sender::new(None),
+            budget: Arc::default(),
+            listing: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn budget(&self) -> Arc<BufferBudget> {
+        Arc::clone(&self.budget)
+    }
+
+    /// The condition under which a connection that does not read its response is closed.
+    pub(super) fn blocks_others(self: &Arc<Self>) -> BlocksOthers {
+        let this = Arc::clone(self);
+        Arc::new(move || {
+            this.budget.has_waiters()
+                || this.listing.get().is_some_and(|listing| listing.is_short_of_memory())
+        })
     }
 
     /// Notes what is done next.
@@ -37,7 +60,8 @@ impl Start {
     }
 
     /// From here on, all calls are answered.
-    pub(super) fn serve(&self, router: Router) {
+    pub(super) fn serve(&self, router: Router, listing: Arc<Listing>) {
+        self.listing.get_or_init(|| listing);
         self.served.send_replace(Some(router));
     }
 

@@ -221,6 +221,13 @@ async fn peek(
     Segments(Peeked { subscription, number }): Segments<Peeked>,
 ) -> Result<Response, Refusal> {
     let topic = admin.broker.topic(&name, false).await?;
+    // Pulsar creates a missing subscription here, at the earliest message.
+    if !topic.subscriptions().contains(&subscription) {
+        match topic.create_subscription(&subscription, weir_broker::Start::Earliest).await {
+            Ok(()) | Err(BrokerError::AlreadyExists(_)) => {}
+            Err(other) => return Err(other.into()),
+        }
+    }
     shown(&admin, &topic.peek(&subscription, number.max(1)).await?)
 }
 

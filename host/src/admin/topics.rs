@@ -22,11 +22,16 @@ use super::{
     Admin, Shared, backlogs, deduplication, entry_filters, ledgers, message_ttl, offload, properties,
     retention, stored, subscriptions,
 };
+use crate::pulsar::check_listener_name;
+
+/// The name of the only bundle of a namespace.
+const BUNDLE: &str = "0x00000000_0xffffffff";
 
 /// Everything under `/admin/v2/{domain}`.
 pub(super) fn routes(domain: Domain) -> Api {
     const PROPERTIES: &str = "a map of properties: {\"env\": \"prod\"}";
     let one = get(partitioned, "As the topic `partitioned`: the partitioned topics of a namespace")
+        .query(&["includeSystemTopic"])
         .put(create, "Make a topic")
         .body(PROPERTIES)
         .delete(delete, "Delete a topic")
@@ -45,14 +50,16 @@ pub(super) fn routes(domain: Domain) -> Api {
         .delete(remove_property, "Take one property away")
         .query(&["key"]);
     let topics = get(topics, "Topics that a client with these properties may see")
-        .query(&["properties", "includeSystemTopic"]);
+        .query(&["properties", "includeSystemTopic", "bundle"])
+        .listing();
     Api::new()
         .route("/{tenant}/{namespace}", topics)
         .route("/{tenant}/{namespace}/{topic}", one)
         .route("/{tenant}/{namespace}/{topic}/partitions", partitions)
         .route(
             "/{tenant}/{namespace}/{topic}/stats",
-            get(stats, "What a topic, or a partition, tells of itself"),
+            get(stats, "What a topic, or a partition, tells of itself")
+                .query(&["excludePublishers", "excludeConsumers"]),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/internalStats",
@@ -60,7 +67,11 @@ pub(super) fn routes(domain: Domain) -> Api {
         )
         .route(
             "/{tenant}/{namespace}/{topic}/partitioned-stats",
-            get(partitioned_stats, "What all partitions of a topic tell"),
+            get(partitioned_stats, "What all partitions of a topic tell").query(&[
+                "perPartition",
+                "excludePublishers",
+                "excludeConsumers",
+            ]),
         )
         .route("/{tenant}/{namespace}/{topic}/properties", properties)
         .route(
@@ -80,7 +91,7 @@ pub(super) fn routes(domain: Domain) -> Api {
 
 /// Everything under `/lookup/v2`.
 pub(super) fn lookup_routes() -> Api {
-    let lookup = get(lookup, "Where a topic is served");
+    let lookup = get(lookup, "Where a topic is served").query(&["listenerName"]);
     Api::new().route("/topic/{domain}/{tenant}/{namespace}/{topic}", lookup)
 }
 
@@ -91,6 +102,8 @@ struct ListParams {
     properties: String,
     #[serde(default)]
     include_system_topic: bool,
+    #[serde(default)]
+    bundle: String,
 }
 
 /// Topics that a client with these properties may see; see [`properties::parse`]. Partitions one by one.
@@ -102,6 +115,10 @@ async fn topics(
 ) -> Result<Listed, Refusal> {
     let properties = properties::parse(&params.properties).map_err(Refusal::bad_request)?;
     exists(&admin, &namespace)?;
+    if !["", BUNDLE].contains(&params.bundle.trim()) {
+        let reason = format!("{namespace} has no bundle {:?}; its only bundle is {BUNDLE}", params.bundle);
+        return Err(Refusal::new(StatusCode::PRECONDITION_FAILED, reason));
+    }
     let mode = match domain {
         Domain::Persistent => Mode::Persistent,
         Domain::NonPersistent => Mode::NonPersistent,
@@ -112,6 +129,13 @@ async fn topics(
     list(&admin, ListRequest { namespace, mode, properties }).await
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PartitionedParams {
+    #[serde(default)]
+    include_system_topic: bool,
+}
+
 /// `…/partitioned`: base names of partitioned topics. One route with the topics', so that a topic of that
 /// name can be created and deleted, too.
 async fn partitioned(
@@ -119,6 +143,7 @@ async fn partitioned(
     In(domain): In,
     InNamespace(namespace): InNamespace,
     Segment(topic): Segment,
+    Params(params): Params<PartitionedParams>,
 ) -> Result<Json<Vec<TopicName>>, Refusal> {
     if topic != "partitioned" {
         let reason = "a topic itself is not shown; ask for its stats, properties or partitions";
@@ -126,7 +151,8 @@ async fn partitioned(
     }
     let topics = admin.broker.list(&namespace)?;
     let wanted = |topic: &TopicInfo| topic.partitions.is_some() && topic.name.domain() == domain;
-    Ok(Json(topics.into_iter().filter(wanted).map(|topic| topic.name).collect()))
+    let names = topics.into_iter().filter(wanted).map(|topic| topic.name);
+    Ok(Json(names.filter(|name| params.include_system_topic || !name.is_system()).collect()))
 }
 
 /// Body: the properties, as a JSON map; may be empty.
@@ -150,12 +176,17 @@ async fn create_partitioned(
             partitions: i64,
             #[serde(default)]
             properties: Option<BTreeMap<String, String>>,
+            #[serde(default)]
+            deleted: bool,
         },
     }
     let expected = "a number of partitions, or {\"partitions\": 3, \"properties\": {…}}";
     let (partitions, properties) = match from_json(&body, expected)? {
         Body::Number(partitions) => (partitions, None),
-        Body::Metadata { partitions, properties } => (partitions, properties),
+        Body::Metadata { deleted: true, .. } => {
+            return Err(Refusal::bad_request("deleted must be false for a new topic"));
+        }
+        Body::Metadata { partitions, properties, .. } => (partitions, properties),
     };
     let partitions = number_of_partitions(partitions, StatusCode::NOT_ACCEPTABLE)?;
     admin.broker.create_topic(&name, Some(partitions), properties.unwrap_or_default()).await?;
@@ -254,17 +285,47 @@ async fn delete_written(admin: &Admin, name: &TopicName, force: bool) -> Result<
     })
 }
 
-async fn stats(State(admin): Shared, Named(name): Named) -> Result<Json<TopicStats>, Refusal> {
+/// The parameters that leave parts out of statistics. Pulsar's others only make it compute more, which weir always does.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct StatsParams {
+    exclude_publishers: bool,
+    exclude_consumers: bool,
+    /// Absent means true.
+    per_partition: Option<bool>,
+}
+
+impl StatsParams {
+    fn apply(&self, mut stats: TopicStats) -> TopicStats {
+        if self.exclude_publishers {
+            stats.publishers.clear();
+        }
+        if self.exclude_consumers {
+            stats.subscriptions.values_mut().for_each(|subscription| subscription.consumers.clear());
+        }
+        stats
+    }
+}
+
+async fn stats(
+    State(admin): Shared,
+    Named(name): Named,
+    Params(params): Params<StatsParams>,
+) -> Result<Json<TopicStats>, Refusal> {
     if name.partition().is_none() && info(&admin, &name)?.partitions.is_some() {
         return Err(Refusal::not_found(format!(
             "{name} is a partitioned topic; ask for its partitioned-stats"
         )));
     }
-    Ok(Json(admin.broker.stats(&name).await?))
+    Ok(Json(params.apply(admin.broker.stats(&name).await?)))
 }
 
 /// What the partitions tell, one by one, and the sums of what can be summed.
-async fn partitioned_stats(State(admin): Shared, Named(name): Named) -> Result<Json<Value>, Refusal> {
+async fn partitioned_stats(
+    State(admin): Shared,
+    Named(name): Named,
+    Params(params): Params<StatsParams>,
+) -> Result<Json<Value>, Refusal> {
     let info = info(&admin, &name)?;
     let Some(number) = info.partitions else {
         return Err(Refusal::not_found(format!("Topic {name} is not the partitioned topic.")));
@@ -272,7 +333,7 @@ async fn partitioned_stats(State(admin): Shared, Named(name): Named) -> Result<J
     let mut partitions = BTreeMap::new();
     for index in 0..number {
         let partition = name.with_partition(index);
-        let stats = admin.broker.stats(&partition).await?;
+        let stats = params.apply(admin.broker.stats(&partition).await?);
         partitions.insert(partition.as_str().to_owned(), stats);
     }
     let mut subscriptions = BTreeMap::<String, SubscriptionStats>::new();
@@ -303,8 +364,11 @@ async fn partitioned_stats(State(admin): Shared, Named(name): Named) -> Result<J
         "waitingPublishers": sum(|stats| stats.waiting_publishers),
         "metadata": { "partitions": number, "deleted": false, "properties": info.properties },
         "subscriptions": subscriptions,
-        "partitions": partitions,
+        "partitions": {},
     });
+    if params.per_partition != Some(false) {
+        stats["partitions"] = json!(partitions);
+    }
     if name.domain() == Domain::NonPersistent {
         stats["msgDropCounter"] = sum(|stats| stats.msg_drop_counter.unwrap_or_default()).into();
     }
@@ -354,16 +418,28 @@ struct LookupSegments {
     topic: String,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LookupParams {
+    #[serde(default)]
+    listener_name: String,
+}
+
 /// Where the topic is served: here, at the address that clients are told.
 async fn lookup(
     State(admin): Shared,
     Segments(segments): Segments<LookupSegments>,
+    Params(params): Params<LookupParams>,
     headers: HeaderMap,
 ) -> Result<Json<Value>, Refusal> {
     let LookupSegments { domain, tenant, namespace, topic } = segments;
     let name = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}"))?;
     exists(&admin, &name.namespace())?;
-    let address = admin.advertised.address(admin.local_address());
+    check_listener_name(&params.listener_name).map_err(Refusal::bad_request)?;
+    for name in headers.get_all("X-Pulsar-ListenerName") {
+        check_listener_name(&String::from_utf8_lossy(name.as_bytes())).map_err(Refusal::bad_request)?;
+    }
+    let address = admin.pulsar_address();
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let url = format!("pulsar://{address}");
     Ok(Json(json!({
@@ -376,6 +452,11 @@ async fn lookup(
 }
 
 impl Admin {
+    /// `host:port` of the Pulsar listener, as lookups report it.
+    pub(super) fn pulsar_address(&self) -> String {
+        self.advertised.address(self.local_address())
+    }
+
     /// The address of the Pulsar listener as seen from this machine.
     fn local_address(&self) -> SocketAddr {
         let ip = match self.pulsar.ip() {

@@ -4,6 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests, and what they share, say what they expect by panicking")]
 
+mod admin_options;
 mod batches;
 mod bounds;
 mod class_filters;
@@ -63,4 +64,5 @@ mod sharing;
 mod sizes;
 mod stock_admin;
 mod storage;
+mod unread;
 mod why;

@@ -133,9 +133,9 @@ async fn names_are_encoded_once_and_listing_properties_twice() {
 
     let (server, admin) = Once::start().await;
     let (properties, (line, ..)) =
-        join!(admin.properties("persistent://public/default/a/b c"), server.answer("204 No Content", ""));
+        join!(admin.properties("persistent://public/default/a/b c+d"), server.answer("204 No Content", ""));
     assert!(properties.unwrap().is_empty());
-    assert_eq!(line, "GET /admin/v2/persistent/public/default/a%2Fb%20c/properties HTTP/1.1");
+    assert_eq!(line, "GET /admin/v2/persistent/public/default/a%2Fb%20c%2Bd/properties HTTP/1.1");
 }
 
 #[tokio::test]

@@ -1,0 +1,124 @@
+//! Request paths as Pulsar reads them. They are rewritten before routing, so that handlers percent-decode once.
+//!
+//! - One trailing slash is ignored.
+//! - Pulsar's admin clients form-encode a topic's name, so `+` is a space.
+//! - They form-encode a subscription's name below a topic twice, and below a namespace once.
+//!
+//! Source: Pulsar `BaseResource.addParts`, `TopicsImpl` and `PersistentTopics`.
+
+use std::fmt::Write as _;
+
+use axum::extract::Request;
+use axum::http::Uri;
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use weir_extension::names::MAX_NAME_BYTES;
+
+use super::errors::Refusal;
+use super::properties::decode;
+
+/// Rewrites the path of a request, or rejects it if it has a name that is too long.
+pub(super) async fn normalize(mut request: Request, next: Next) -> Response {
+    let uri = canonical(request.uri().path()).and_then(|mut path| {
+        path.extend(request.uri().query().map(|query| format!("?{query}")));
+        path.parse::<Uri>().map_err(|error| Refusal::bad_request(format!("the URL is not valid: {error}")))
+    });
+    match uri {
+        Ok(uri) => {
+            *request.uri_mut() = uri;
+            next.run(request).await
+        }
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+/// Rejects a name that is longer than any name in weir.
+pub(super) fn check_length(what: &str, name: &str) -> Result<(), Refusal> {
+    if name.len() <= MAX_NAME_BYTES {
+        return Ok(());
+    }
+    Err(Refusal::bad_request(format!("{what} has {} bytes; the limit is {MAX_NAME_BYTES}", name.len())))
+}
+
+fn canonical(path: &str) -> Result<String, Refusal> {
+    let path = path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
+    let segments: Vec<&str> = path.split('/').collect();
+    let mut rewritten = Vec::with_capacity(segments.len());
+    for (index, segment) in segments.iter().enumerate() {
+        let name = match segments[..index] {
+            ["", "admin", "v2", "persistent" | "non-persistent" | "schemas", _, _]
+            | ["", "admin", "v2", "namespaces", _, _, "clearBacklog" | "unsubscribe"]
+            | ["", "lookup", "v2", "topic", _, _, _] => decode(segment),
+            // A name that cannot be decoded again, such as `50%`, was encoded only once.
+            ["", "admin", "v2", "persistent" | "non-persistent", _, _, _, "subscription"] => {
+                decode(segment).map(|once| decode(&once).unwrap_or(once))
+            }
+            _ => None,
+        };
+        // A segment that cannot be decoded is left to its handler.
+        let decoded = name.clone().or_else(|| decode(segment));
+        check_length("a name in the path", decoded.as_deref().unwrap_or(segment))?;
+        rewritten.push(name.map_or_else(|| (*segment).to_owned(), |name| encode(&name)));
+    }
+    Ok(rewritten.join("/"))
+}
+
+fn encode(name: &str) -> String {
+    let mut encoded = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+            true => encoded.push(byte.into()),
+            false => write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail"),
+        }
+    }
+    encoded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_left_percent_encoded_once() {
+        let topic = |rest: &str| format!("/admin/v2/persistent/t/n/{rest}");
+        let same = |path: &str| (path.to_owned(), path.to_owned());
+        for (sent, routed) in [
+            same("/"),
+            same("/weir/v1/extensions/a+b"),
+            ("/metrics/".to_owned(), "/metrics".to_owned()),
+            (topic("a+b/stats/"), topic("a%20b/stats")),
+            same(&topic("a%2Bb")),
+            same(&topic("a%2525b")),
+            same(&topic("%ff")),
+            (topic("x/subscription/a%2Bb/skip_all"), topic("x/subscription/a%20b/skip_all")),
+            (topic("x/subscription/a%252Bb"), topic("x/subscription/a%2Bb")),
+            (topic("x/subscription/a%252Fb"), topic("x/subscription/a%2Fb")),
+            same(&topic("x/subscription/a%2Fb")),
+            same(&topic("x/subscription/50%25")),
+            same(&topic("subscription/subscriptions")),
+        ] {
+            assert_eq!(canonical(&sent), Ok(routed), "{sent}");
+        }
+    }
+
+    #[test]
+    fn every_short_name_survives_the_encoding_of_the_admin_clients() {
+        const ALPHABET: [char; 8] = ['%', '+', ' ', '/', '?', '2', 'B', 'ü'];
+        let form = |name: &str| encode(name).replace("%20", "+");
+        let path = |topic: &str, name: &str| format!("/admin/v2/persistent/t/n/{topic}/subscription/{name}");
+        for digits in 0..ALPHABET.len().pow(4) {
+            let name: String = (0..4).map(|place| ALPHABET[digits >> (3 * place) & 7]).collect();
+            let sent = path(&form(&name), &form(&form(&name)));
+            assert_eq!(canonical(&sent), Ok(path(&encode(&name), &encode(&name))), "{name:?}");
+            // Not encoded at all, it may mean anything, but it is no reason to fail.
+            assert!(canonical(&path(&name, &name)).is_ok(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn the_length_of_a_name_is_that_of_its_decoded_form() {
+        let path = |bytes| format!("/admin/v2/persistent/t/n/x/subscription/{}", "%253A".repeat(bytes));
+        assert!(canonical(&path(MAX_NAME_BYTES)).is_ok());
+        assert_eq!(canonical(&path(MAX_NAME_BYTES + 1)).unwrap_err().status, 400);
+    }
+}

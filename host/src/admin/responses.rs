@@ -1,0 +1,60 @@
+//! Memory limit for the responses of the admin listener.
+//!
+//! The size of a response is known only after its handler has run. So each GET route runs a few handlers at a time,
+//! and a handler keeps its slot until its response has a reservation in the [`BufferBudget`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody as _, to_bytes};
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use tokio::sync::Semaphore;
+
+use super::api::Call;
+use super::errors::Refusal;
+use crate::buffers::{BufferBudget, SMALL_BUFFER_BYTES};
+use crate::kept::keeping;
+
+/// Handlers of one GET route that run at the same time. Further requests wait.
+const MAX_HANDLERS_PER_ROUTE: usize = 8;
+
+/// The budget, and the handler slots of each route.
+pub(super) struct ResponseLimits {
+    budget: Arc<BufferBudget>,
+    slots: HashMap<String, Semaphore>,
+}
+
+impl ResponseLimits {
+    pub(super) fn new(calls: &[Call], budget: Arc<BufferBudget>) -> Self {
+        let limited = calls.iter().filter(|call| call.method == "get" && !call.is_listing);
+        let slots = limited.map(|call| (call.path.clone(), Semaphore::new(MAX_HANDLERS_PER_ROUTE)));
+        Self { budget, slots: slots.collect() }
+    }
+}
+
+/// Runs the handler when its route has a free slot, and reserves memory for a large response until it is written.
+pub(super) async fn limit(
+    State(limits): State<Arc<ResponseLimits>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let route = request.extensions().get::<MatchedPath>().filter(|_| reads);
+    let Some(slots) = route.and_then(|route| limits.slots.get(route.as_str())) else {
+        return next.run(request).await;
+    };
+    let _slot = slots.acquire().await.expect("the semaphore is never closed");
+    let response = next.run(request).await;
+    // A stream has no size. It is produced as fast as the peer reads it.
+    let size = response.body().size_hint().exact().and_then(|size| usize::try_from(size).ok());
+    let Some(size) = size.filter(|size| *size > SMALL_BUFFER_BYTES) else { return response };
+    let reservation = limits.budget.reserve(size).await;
+    let (parts, body) = response.into_parts();
+    match to_bytes(body, size).await {
+        Ok(bytes) => Response::from_parts(parts, Body::from(keeping(bytes, reservation))),
+        Err(error) => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
