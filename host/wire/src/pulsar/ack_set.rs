@@ -14,6 +14,12 @@ pub fn is_unacked(words: &[i64], index: u32) -> bool {
     word.is_some_and(|word| word >> (index % 64) & 1 == 1)
 }
 
+/// The lowest index that is still to be acknowledged.
+pub fn first_unacked(words: &[i64]) -> Option<u32> {
+    let (nth, word) = words.iter().enumerate().find(|(_, word)| **word != 0)?;
+    u32::try_from(nth * 64).ok()?.checked_add(word.trailing_zeros())
+}
+
 /// The words in which exactly these indexes are still to be acknowledged.
 pub fn from_unacked(indexes: impl IntoIterator<Item = u32>) -> Vec<i64> {
     let mut words = Vec::new();
@@ -40,6 +46,7 @@ mod tests {
     #[track_caller]
     fn check(words: &[i64], len: u32, indexes: &[u32]) {
         assert_eq!(unacked(words, len), indexes);
+        assert_eq!(first_unacked(words), indexes.first().copied());
         assert_eq!(from_unacked(indexes.iter().copied()), words);
     }
 

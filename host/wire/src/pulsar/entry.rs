@@ -30,7 +30,7 @@ use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
 use super::command::{CompressionType, shape};
 use super::fields::{Value, fields};
 use super::metadata::MessageMetadata;
-use message::{BATCHED, Parsed, Span, parse};
+use message::{BATCHED, Parsed, Span, Texts, parse};
 use outline::{Outline, tag};
 
 /// Announces the checksum.
@@ -157,8 +157,8 @@ pub struct Entry {
     outline: Outline,
     /// What the metadata say of its message, if it has only one.
     only: Parsed,
-    /// The properties of that one; once it is opened, of all of its messages, one after the other: name and value.
-    properties: Vec<(Span, Span)>,
+    /// The texts of that one.
+    texts: Texts,
 }
 
 impl Entry {
@@ -168,10 +168,10 @@ impl Entry {
     /// When it is cut short, or its metadata are not those of an entry.
     pub fn parse(stored: &Bytes) -> Result<Self, EntryError> {
         let layout = Layout::of(stored)?;
-        let mut properties = Vec::new();
+        let mut texts = Texts::default();
         let (outline, only) =
-            Outline::read(&stored[layout.metadata.clone()], &mut properties).map_err(EntryError::Metadata)?;
-        Ok(Self { stored: stored.clone(), layout, outline, only, properties })
+            Outline::read(&stored[layout.metadata.clone()], &mut texts).map_err(EntryError::Metadata)?;
+        Ok(Self { stored: stored.clone(), layout, outline, only, texts })
     }
 
     /// All that its producer says of it, decoded. What is needed of each entry has methods of its own, which cost nothing.
@@ -184,7 +184,11 @@ impl Entry {
         shape::MESSAGE_METADATA
             .check(&bytes, &mut { MAX_METADATA_FIELDS })
             .map_err(|error| broken(&error))?;
-        MessageMetadata::decode(bytes).map_err(|error| broken(&error))
+        // The key is taken from the outline, which has repaired it if it is not UTF-8.
+        let others = fields(&bytes).flatten().filter(|field| field.tag != tag::PARTITION_KEY);
+        let others: Bytes = others.flat_map(|field| &bytes[field.range]).copied().collect();
+        let metadata = MessageMetadata::decode(others).map_err(|error| broken(&error))?;
+        Ok(MessageMetadata { partition_key: self.key().map(str::to_owned), ..metadata })
     }
 
     fn metadata_bytes(&self) -> &[u8] {
@@ -193,7 +197,7 @@ impl Entry {
 
     /// Who published it.
     pub fn producer_name(&self) -> &str {
-        self.outline.producer_name.map_or("", |name| message::text(self.metadata_bytes(), name))
+        self.outline.producer_name.map_or("", |name| self.texts.get(self.metadata_bytes(), name))
     }
 
     /// When it was published, in milliseconds since 1970.
@@ -213,7 +217,7 @@ impl Entry {
 
     /// Its partition key, as the producer wrote it: in base 64 if [`Entry::key_is_base64`].
     pub fn key(&self) -> Option<&str> {
-        self.only.key.map(|key| message::text(self.metadata_bytes(), key))
+        self.only.key.map(|key| self.texts.get(self.metadata_bytes(), key))
     }
 
     /// Whether its partition key is bytes, written in base 64.
@@ -224,6 +228,11 @@ impl Entry {
     /// Its ordering key.
     pub fn ordering_key(&self) -> Option<&[u8]> {
         self.only.ordering_key.map(|key| key.of(self.metadata_bytes()))
+    }
+
+    /// Its size as it is stored.
+    pub fn stored_bytes(&self) -> usize {
+        self.stored.len()
     }
 
     /// The checksum that its producer wrote; `None` if it wrote none.
@@ -288,22 +297,27 @@ impl Entry {
     ///
     /// # Errors
     /// When it is encrypted, corrupt, larger than `limit`, or not the batch that its metadata announce.
-    pub fn open(mut self, limit: usize) -> Result<OpenEntry, EntryError> {
+    pub fn open(self, limit: usize) -> Result<OpenEntry, EntryError> {
         let body = self.unpacked(limit)?;
         if !self.is_batch() {
             return Ok(self.of_one(body));
         }
-        // Its messages have their own.
-        self.properties = Vec::new();
-        let mut open = OpenEntry { batch: true, entry: self, body, messages: Vec::new() };
+        let mut open =
+            OpenEntry { batch: true, entry: self, body, messages: Vec::new(), texts: Texts::default() };
         open.find_messages()?;
         Ok(open)
+    }
+
+    /// Opens an entry that is not a batch with an empty payload: its metadata are neither compressed nor encrypted.
+    /// `None` for a batch, whose messages have their metadata in the payload.
+    pub fn open_without_payload(self) -> Option<OpenEntry> {
+        (!self.is_batch()).then(|| self.of_one(Bytes::new()))
     }
 
     /// Opens it with its only message, whose payload this is.
     fn of_one(mut self, body: Bytes) -> OpenEntry {
         (self.only.payload, self.only.record) = (0..body.len(), 0..body.len());
-        OpenEntry { batch: false, entry: self, body, messages: Vec::new() }
+        OpenEntry { batch: false, entry: self, body, messages: Vec::new(), texts: Texts::default() }
     }
 
     /// The whole message of which this is the first part, and `others` are the rest, in order; unpacked to at most `limit`
@@ -372,6 +386,8 @@ pub struct OpenEntry {
     body: Bytes,
     /// Those of a batch. What is noted of one alone is noted in the entry.
     messages: Vec<Parsed>,
+    /// The texts of those.
+    texts: Texts,
 }
 
 impl OpenEntry {
@@ -387,7 +403,7 @@ impl OpenEntry {
 
     /// The bytes that it holds in memory: its payload unpacked, and what was noted of each message.
     pub fn unpacked_bytes(&self) -> usize {
-        self.body.len() + size_of_val(self.parsed()) + size_of_val(self.entry.properties.as_slice())
+        self.body.len() + size_of_val(self.parsed()) + self.texts().size()
     }
 
     /// Whether it is a batch, so that single messages can be left out.
@@ -420,6 +436,16 @@ impl OpenEntry {
         if self.batch { &self.body } else { self.entry.metadata_bytes() }
     }
 
+    #[inline]
+    fn texts(&self) -> &Texts {
+        if self.batch { &self.texts } else { &self.entry.texts }
+    }
+
+    #[inline]
+    fn text_at(&self, span: Span) -> &str {
+        self.texts().get(self.text(), span)
+    }
+
     fn find_messages(&mut self) -> Result<(), EntryError> {
         /// A length, and metadata that hold at least the size of the payload.
         const SMALLEST: usize = 4 + 2;
@@ -433,7 +459,7 @@ impl OpenEntry {
         let body = self.body.clone();
         let mut at = 0;
         for index in 0..number {
-            let parsed = batched(&body, at, &mut self.entry.properties)
+            let parsed = batched(&body, at, &mut self.texts)
                 .map_err(|reason| EntryError::Batched { index, reason })?;
             at = parsed.record.end;
             self.messages.push(parsed);
@@ -446,14 +472,14 @@ impl OpenEntry {
 }
 
 /// Reads the message of a batch that begins at `at`.
-fn batched(body: &[u8], at: usize, properties: &mut Vec<(Span, Span)>) -> Result<Parsed, String> {
+fn batched(body: &[u8], at: usize, texts: &mut Texts) -> Result<Parsed, String> {
     let cut = |what: &str| format!("the payload ends within its {what}");
     let length = be_u32(body, at).ok_or_else(|| cut("length"))? as usize;
     let start = at + 4;
     if length > body.len() - start {
         return Err(cut("metadata"));
     }
-    let mut parsed = parse(body, start..start + length, &BATCHED, properties, |_, _| Ok(()))?;
+    let mut parsed = parse(body, start..start + length, &BATCHED, texts, |_, _| Ok(()))?;
     let size = parsed.payload_size.ok_or("its metadata lack the size of its payload")?;
     let size = usize::try_from(size).map_err(|_negative| format!("its payload has a size of {size}"))?;
     let start = start + length;

@@ -5,7 +5,9 @@
     reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
 )]
 
-use prost::Message;
+use bytes::{Buf, BufMut};
+use prost::encoding::{self, DecodeContext, WireType};
+use prost::{DecodeError, Message};
 
 /// Where a message lies. `-1` as ledger or entry arrives as `u64::MAX`.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
@@ -27,13 +29,45 @@ pub struct MessageIdData {
     pub first_chunk_message_id: Option<Box<MessageIdData>>,
 }
 
-/// A property.
-#[derive(Clone, PartialEq, Eq, Hash, Message)]
+/// A property. Clients built on the C++ one send any bytes as name or value; invalid UTF-8 is decoded as U+FFFD.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyValue {
-    #[prost(string, required, tag = "1")]
     pub key: String,
-    #[prost(string, required, tag = "2")]
     pub value: String,
+}
+
+impl Message for KeyValue {
+    fn encode_raw(&self, buffer: &mut impl BufMut) {
+        encoding::string::encode(1, &self.key, buffer);
+        encoding::string::encode(2, &self.value, buffer);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buffer: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        let text = match tag {
+            1 => &mut self.key,
+            2 => &mut self.value,
+            _ => return encoding::skip_field(wire_type, tag, buffer, context),
+        };
+        let mut bytes = Vec::new();
+        encoding::bytes::merge(wire_type, &mut bytes, buffer, context)?;
+        *text = String::from_utf8(bytes)
+            .unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned());
+        Ok(())
+    }
+
+    fn encoded_len(&self) -> usize {
+        encoding::string::encoded_len(1, &self.key) + encoding::string::encoded_len(2, &self.value)
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
 }
 
 /// A counted property.

@@ -3,6 +3,7 @@
 //! The metadata of a message are walked once, when its entry is opened, and what a filter may ask for is
 //! noted as places in the bytes: a batch of a thousand messages costs two allocations, not thousands.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -29,6 +30,50 @@ impl Span {
 
     pub(super) fn of(self, text: &[u8]) -> &[u8] {
         &text[self.start as usize..self.end as usize]
+    }
+}
+
+/// The properties of an entry's messages, and the texts that were not UTF-8.
+///
+/// Clients built on the C++ one send any bytes as a property or key. Such a text is read as Java clients show it, with
+/// U+FFFD for each invalid sequence. The entry itself is not changed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Texts {
+    /// Name and value, message after message.
+    pub(super) properties: Vec<(Span, Span)>,
+    /// The repaired texts. Spans address them as if they followed the bytes that were parsed.
+    repaired: String,
+}
+
+impl Texts {
+    /// Notes the text at `range` of `parsed`.
+    fn note(&mut self, parsed: &[u8], range: Range<usize>) -> Span {
+        let Cow::Owned(repaired) = String::from_utf8_lossy(&parsed[range.clone()]) else {
+            return Span::new(&range);
+        };
+        let start = parsed.len() + self.repaired.len();
+        self.repaired.push_str(&repaired);
+        Span::new(&(start..start + repaired.len()))
+    }
+
+    #[inline]
+    fn bytes<'a>(&'a self, parsed: &'a [u8], span: Span) -> &'a [u8] {
+        let (start, end) = (span.start as usize, span.end as usize);
+        parsed
+            .get(start..end)
+            .unwrap_or_else(|| &self.repaired.as_bytes()[start - parsed.len()..end - parsed.len()])
+    }
+
+    /// A text that was noted of `parsed`.
+    #[inline]
+    pub(super) fn get<'a>(&'a self, parsed: &'a [u8], span: Span) -> &'a str {
+        std::str::from_utf8(self.bytes(parsed, span))
+            .expect("texts are checked or repaired when they are noted")
+    }
+
+    /// The memory that it holds.
+    pub(super) fn size(&self) -> usize {
+        size_of_val(self.properties.as_slice()) + self.repaired.len()
     }
 }
 
@@ -102,31 +147,30 @@ pub(super) fn parse(
     text: &[u8],
     range: Range<usize>,
     tags: &Tags,
-    properties: &mut Vec<(Span, Span)>,
+    texts: &mut Texts,
     mut others: impl FnMut(u32, Value<'_>) -> Result<(), String>,
 ) -> Result<Parsed, String> {
     let base = range.start;
     let at = |range: &Range<usize>| Span::new(&(base + range.start..base + range.end));
-    let first = properties.len();
+    let first = texts.properties.len();
     let mut parsed = Parsed::default();
     // Names that differ in their length, first or last bytes mostly set different bits: then all is said.
     let mut seen = 0_u128;
     for field in fields(&text[range]) {
         let field = field.map_err(|error| error.to_string())?;
         match (field.tag, field.value) {
-            (tag, Value::Bytes(bytes, range)) if tag == tags.properties => {
-                if properties.len() == MAX_PROPERTIES {
+            (tag, Value::Bytes(_, range)) if tag == tags.properties => {
+                if texts.properties.len() == MAX_PROPERTIES {
                     return Err(format!("with it the entry has more than {MAX_PROPERTIES} properties"));
                 }
-                let (name, value) = property(bytes, base + range.start)?;
-                let bit = name_bit(name.of(text));
+                let (name, value) = property(text, base + range.start..base + range.end, texts)?;
+                let bit = name_bit(texts.bytes(text, name));
                 parsed.may_repeat |= seen & bit != 0;
                 seen |= bit;
-                properties.push((name, value));
+                texts.properties.push((name, value));
             }
-            (tag, Value::Bytes(bytes, range)) if tag == tags.key => {
-                check_text("key", bytes)?;
-                parsed.key = Some(at(&range));
+            (tag, Value::Bytes(_, range)) if tag == tags.key => {
+                parsed.key = Some(texts.note(text, base + range.start..base + range.end));
             }
             (tag, Value::Bytes(_, range)) if tag == tags.ordering_key => {
                 parsed.ordering_key = Some(at(&range));
@@ -142,12 +186,13 @@ pub(super) fn parse(
             (tag, value) => others(tag, value)?,
         }
     }
-    parsed.properties = first..properties.len();
+    parsed.properties = first..texts.properties.len();
     Ok(parsed)
 }
 
-/// Reads a `KeyValue` whose bytes begin at `base`.
-fn property(bytes: &[u8], base: usize) -> Result<(Span, Span), String> {
+/// Reads the `KeyValue` at `range` of `text`.
+fn property(text: &[u8], range: Range<usize>, texts: &mut Texts) -> Result<(Span, Span), String> {
+    let (base, bytes) = (range.start, &text[range]);
     if let Some((name, value)) = usual_property(bytes) {
         let at = |range: Range<usize>| Span::new(&(base + range.start..base + range.end));
         return Ok((at(name), at(value)));
@@ -155,17 +200,10 @@ fn property(bytes: &[u8], base: usize) -> Result<(Span, Span), String> {
     let (mut name, mut value) = (None, None);
     for field in fields(bytes) {
         let field = field.map_err(|error| error.to_string())?;
-        let Value::Bytes(text, range) = field.value else { continue };
-        let span = Span::new(&(base + range.start..base + range.end));
+        let Value::Bytes(_, range) = field.value else { continue };
         match field.tag {
-            1 => {
-                check_text("name of a property", text)?;
-                name = Some(span);
-            }
-            2 => {
-                check_text("value of a property", text)?;
-                value = Some(span);
-            }
+            1 => name = Some(texts.note(text, base + range.start..base + range.end)),
+            2 => value = Some(texts.note(text, base + range.start..base + range.end)),
             _ => {}
         }
     }
@@ -216,9 +254,9 @@ impl<'a> Message<'a> {
     /// Its properties, as the producer wrote them: a name may come twice, and then the last one stands.
     pub fn properties(&self) -> impl ExactSizeIterator<Item = (&'a str, &'a str)> + use<'a> {
         let entry = self.entry;
-        entry.entry.properties[self.parsed.properties.clone()]
+        entry.texts().properties[self.parsed.properties.clone()]
             .iter()
-            .map(move |(name, value)| (text(entry.text(), *name), text(entry.text(), *value)))
+            .map(move |(name, value)| (entry.text_at(*name), entry.text_at(*value)))
     }
 
     /// Whether two of its properties may have one name. If not, no two have.
@@ -235,8 +273,8 @@ impl<'a> Message<'a> {
     /// The name of one of its properties, which is UTF-8; `None` if there are fewer.
     #[inline]
     pub fn property_name(&self, nth: usize) -> Option<&'a [u8]> {
-        let (name, _) = self.entry.entry.properties[self.parsed.properties.clone()].get(nth)?;
-        Some(name.of(self.entry.text()))
+        let (name, _) = self.entry.texts().properties[self.parsed.properties.clone()].get(nth)?;
+        Some(self.entry.texts().bytes(self.entry.text(), *name))
     }
 
     /// The value of one of its properties.
@@ -245,8 +283,8 @@ impl<'a> Message<'a> {
     /// When there are fewer.
     #[inline]
     pub fn property_value(&self, nth: usize) -> &'a str {
-        let (_, value) = self.entry.entry.properties[self.parsed.properties.clone()][nth];
-        text(self.entry.text(), value)
+        let (_, value) = self.entry.texts().properties[self.parsed.properties.clone()][nth];
+        self.entry.text_at(value)
     }
 
     /// The property of that name; `None` if it has none.
@@ -256,7 +294,7 @@ impl<'a> Message<'a> {
 
     /// Its partition key, as the producer wrote it: in base 64 if [`Message::key_is_base64`].
     pub fn key(&self) -> Option<&'a str> {
-        self.parsed.key.map(|span| text(self.entry.text(), span))
+        self.parsed.key.map(|span| self.entry.text_at(span))
     }
 
     /// Whether its partition key is bytes, written in base 64.
@@ -305,11 +343,6 @@ impl<'a> Message<'a> {
     }
 }
 
-/// A text that was checked when it was noted.
-pub(super) fn text(of: &[u8], span: Span) -> &str {
-    std::str::from_utf8(span.of(of)).expect("texts are UTF-8: checked when they were noted")
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -319,7 +352,7 @@ mod tests {
     use prost::Message as _;
 
     /// The same, one field after the other.
-    fn by_fields(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    fn by_fields(bytes: &[u8]) -> Option<(Cow<'_, str>, Cow<'_, str>)> {
         let (mut name, mut value) = (None, None);
         for field in fields(bytes) {
             let field = field.ok()?;
@@ -331,14 +364,15 @@ mod tests {
                 }
             }
         }
-        let (name, value) = name.zip(value)?;
-        [name, value].iter().all(|text| std::str::from_utf8(text).is_ok()).then_some((name, value))
+        Some((String::from_utf8_lossy(name?), String::from_utf8_lossy(value?)))
     }
 
     #[track_caller]
     fn check(bytes: &[u8]) {
-        let found = property(bytes, 0).ok();
-        let found = found.map(|(name, value)| (name.of(bytes), value.of(bytes)));
+        let mut texts = Texts::default();
+        let found = property(bytes, 0..bytes.len(), &mut texts).ok();
+        let found =
+            found.map(|(name, value)| (texts.get(bytes, name).into(), texts.get(bytes, value).into()));
         assert_eq!(found, by_fields(bytes), "{bytes:02x?}");
     }
 

@@ -6,7 +6,7 @@
 use prost::Message as _;
 
 use super::MAX_METADATA_FIELDS;
-use super::message::{OUTER, Parsed, Span, check_text, parse};
+use super::message::{OUTER, Parsed, Span, Texts, check_text, parse};
 use crate::pulsar::command::shape::ENCRYPTION_KEYS;
 use crate::pulsar::fields::Value;
 use crate::pulsar::metadata::EncryptionKeys;
@@ -17,6 +17,7 @@ pub(super) mod tag {
     pub(in crate::pulsar::entry) const SEQUENCE_ID: u32 = 2;
     pub(in crate::pulsar::entry) const PUBLISH_TIME: u32 = 3;
     pub(in crate::pulsar::entry) const REPLICATED_FROM: u32 = 5;
+    pub(in crate::pulsar::entry) const PARTITION_KEY: u32 = 6;
     pub(in crate::pulsar::entry) const REPLICATE_TO: u32 = 7;
     pub(in crate::pulsar::entry) const COMPRESSION: u32 = 8;
     pub(in crate::pulsar::entry) const UNCOMPRESSED_SIZE: u32 = 9;
@@ -60,14 +61,10 @@ impl Outline {
     ///
     /// # Errors
     /// With a sentence, when something is missing or broken.
-    pub(super) fn read(
-        metadata: &[u8],
-        properties: &mut Vec<(Span, Span)>,
-    ) -> Result<(Self, Parsed), String> {
+    pub(super) fn read(metadata: &[u8], texts: &mut Texts) -> Result<(Self, Parsed), String> {
         let mut outline = Self::default();
-        let parsed = parse(metadata, 0..metadata.len(), &OUTER, properties, |number, value| {
-            outline.note(number, value)
-        })?;
+        let parsed =
+            parse(metadata, 0..metadata.len(), &OUTER, texts, |number, value| outline.note(number, value))?;
         let lacks = |field: &str| format!("they lack their required field {field}");
         outline.producer_name.ok_or_else(|| lacks("producer_name"))?;
         parsed.sequence_id.ok_or_else(|| lacks("sequence_id"))?;

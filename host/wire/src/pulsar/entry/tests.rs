@@ -358,9 +358,6 @@ fn faults_have_their_own_sentence() {
         batch_of(1, b"\0\0\0\x09\x40\x00"),
         "message 0 of the batch: the payload ends within its metadata"
     );
-    let property = b"\0\0\0\x0a\x0a\x06\x0a\x01k\x12\x01\xff\x18\0";
-    let reason = batch_of(1, property);
-    assert!(reason.starts_with("message 0 of the batch: the value of a property is not UTF-8"), "{reason}");
 }
 
 #[test]
@@ -529,5 +526,51 @@ proptest! {
                 let _ = (message.properties().count(), message.key(), message.payload());
             }
         }
+    }
+}
+
+#[test]
+fn texts_that_are_not_utf_8_are_read_with_replacement_characters() {
+    // The properties k = ff and fe = v, and the key a ff.
+    let one = b"\0\0\0\x16\x0a\x06\x0a\x01k\x12\x01\xff\x0a\x06\x0a\x01\xfe\x12\x01v\x12\x02a\xff\x18\0";
+    let outer = MessageMetadata { num_messages_in_batch: Some(2), ..MessageMetadata::default() };
+    let batch = write(&outer, &one.repeat(2));
+    let mut metadata = MessageMetadata::default().encode_to_vec();
+    metadata.extend(b"\x22\x06\x0a\x01k\x12\x01\xff\x22\x06\x0a\x01\xfe\x12\x01v\x32\x02a\xff");
+    let single = build::frame(&metadata, b"");
+    for stored in [&batch, &single] {
+        for message in Entry::parse(stored).unwrap().open(1024).unwrap().messages() {
+            assert_eq!(message.properties().collect::<Vec<_>>(), [("k", "\u{fffd}"), ("\u{fffd}", "v")]);
+            assert_eq!(
+                (message.key(), message.property_name(1)),
+                (Some("a\u{fffd}"), Some("\u{fffd}".as_bytes()))
+            );
+        }
+    }
+    let decoded = Entry::parse(&single).unwrap().metadata().unwrap();
+    assert_eq!((decoded.partition_key(), decoded.properties[0].value.as_str()), ("a\u{fffd}", "\u{fffd}"));
+}
+
+#[test]
+fn a_masked_batch_keeps_indexes_and_nothing_of_hidden_messages() {
+    for compression in [CompressionType::None, CompressionType::Lz4, CompressionType::Zstd] {
+        let mut batch = BatchBuilder::new();
+        for (sequence_id, payload) in (5..).zip(["hidden", "shown", "hidden"]) {
+            let (sequence_id, partition_key) = (Some(sequence_id), Some(payload.to_owned()));
+            batch.push(
+                SingleMessageMetadata { sequence_id, partition_key, ..Default::default() },
+                payload.as_bytes(),
+            );
+        }
+        let stored = batch.finish(MessageMetadata::default(), compression).unwrap();
+        let masked =
+            Entry::parse(&stored).unwrap().open(1024).unwrap().mask(&[false, true, false], 1).unwrap();
+        assert!(verify_checksum(&masked).unwrap().is_some());
+        let masked = Entry::parse(&masked).unwrap().open(1024).unwrap();
+        let slots: Vec<_> =
+            masked.messages().map(|one| (one.is_compacted_out(), one.key(), one.payload())).collect();
+        let empty = || (true, None, Bytes::new());
+        assert_eq!(slots, [empty(), (false, Some("shown"), Bytes::from("shown")), empty(), empty()]);
+        assert_eq!((masked.entry().sequence_id(), masked.entry().last_sequence_id()), (5, 7));
     }
 }
