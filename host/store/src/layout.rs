@@ -1,5 +1,6 @@
-//! The bytes of keys and values: data format 6. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
-//! each entry, format 4 no files of ledgers, format 5 no [`Filtered`]; what they have is read as it is.)
+//! The bytes of keys and values: data format 7. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
+//! each entry, format 4 no files of ledgers, format 5 no filter state in cursors, format 6 no
+//! aliased parts; what they have is read as it is.)
 //!
 //! Numbers in keys are big-endian, so that their order is the order of the bytes. A change of anything
 //! here is a new [`FORMAT`](crate::store::FORMAT); what was added so that an earlier weir passes over it (rows of
@@ -10,14 +11,15 @@ use std::ops::{Bound, RangeInclusive};
 use crate::entries::{Position, TopicId};
 use crate::ledgers::trim::Floor;
 use crate::quarantine::{self, MAX_REASON_BYTES, MAX_WORD_BYTES, MessagePlace};
-use crate::records::{CursorState, Filtered};
 use crate::store::StoreError;
 
+mod cursor;
 mod file;
 mod ledger;
 mod object;
 mod run;
 
+pub(crate) use cursor::{decode_cursor, encode_cursor};
 pub(crate) use file::{Extent, Frame, Marks, Record, Written};
 pub(crate) use ledger::{Row, decode_ledger_key, ledger_key};
 pub(crate) use object::{ObjectRow, decode_object_key, object_key};
@@ -29,21 +31,12 @@ pub(crate) const ENTRY_KEY_BYTES: usize = 24;
 /// The longest key of a record or cursor, in bytes: clients choose names, the engine takes 65,535.
 pub(crate) const MAX_KEY_BYTES: usize = 32 * 1024;
 
-/// How many runs, and how many partly acknowledged entries, of a cursor are kept.
-const MAX_CURSOR_PARTS: usize = 100_000;
-
 /// What a row's key has beside the subscription's name: topic, length of the name, ledger, entry, index.
 pub(crate) const ROW_KEY_BYTES: usize = 8 + 2 + PLACE_BYTES;
 
 /// Ledger, entry, index, at the end of a row's key.
 const PLACE_BYTES: usize = 8 + 8 + 4;
 
-/// A cursor's last run, if [`CursorState::filtered`] is set: it covers no entry. The cursor ends with that then, as
-/// JSON.
-const FILTERED: (Position, Position) =
-    (Position { ledger: u64::MAX, entry: u64::MAX - 1 }, Position { ledger: u64::MAX, entry: u64::MAX });
-
-const CURSOR_LAYOUT: u8 = 0;
 const ROW_LAYOUT: u8 = 0;
 
 const TOPIC_LIVE: u8 = 0;
@@ -133,73 +126,6 @@ pub(crate) fn cursor_key(topic: TopicId, subscription: &str) -> Result<Vec<u8>, 
     encoded.extend_from_slice(&topic_key(topic));
     encoded.extend_from_slice(subscription.as_bytes());
     Ok(encoded)
-}
-
-/// A cursor as bytes: what [`MAX_CURSOR_PARTS`] allows of it.
-pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
-    let mut value = vec![CURSOR_LAYOUT];
-    match cursor.mark_delete {
-        None => value.push(0),
-        Some(position) => {
-            value.push(1);
-            put_position(&mut value, position);
-        }
-    }
-    let done = &cursor.done[..cursor.done.len().min(MAX_CURSOR_PARTS)];
-    let filtered = cursor.filtered.as_ref().map(|_| &FILTERED);
-    value.extend_from_slice(&((done.len() + usize::from(filtered.is_some())) as u64).to_le_bytes());
-    for (after, up_to) in done.iter().chain(filtered) {
-        put_position(&mut value, *after);
-        put_position(&mut value, *up_to);
-    }
-    let partly = &cursor.partly[..cursor.partly.len().min(MAX_CURSOR_PARTS)];
-    value.extend_from_slice(&(partly.len() as u64).to_le_bytes());
-    for (position, indexes) in partly {
-        put_position(&mut value, *position);
-        value.extend_from_slice(&(indexes.len() as u64).to_le_bytes());
-        for index in indexes {
-            value.extend_from_slice(&index.to_le_bytes());
-        }
-    }
-    if let Some(filtered) = &cursor.filtered {
-        serde_json::to_writer(&mut value, filtered).expect("it has no map, and a vector takes everything");
-    }
-    value
-}
-
-pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
-    let mut input = Input(value);
-    match input.u8()? {
-        CURSOR_LAYOUT => {}
-        _ => return Err(StoreError::damaged("a cursor begins with an unknown layout")),
-    }
-    let mark_delete = match input.u8()? {
-        0 => None,
-        _ => Some(input.position()?),
-    };
-    let mut cursor = CursorState { mark_delete, ..CursorState::default() };
-    for _ in 0..u64::from_le_bytes(input.take()?) {
-        cursor.done.push((input.position()?, input.position()?));
-    }
-    let is_filtered = cursor.done.pop_if(|run| *run == FILTERED).is_some();
-    for _ in 0..u64::from_le_bytes(input.take()?) {
-        let position = input.position()?;
-        let mut indexes = Vec::new();
-        for _ in 0..u64::from_le_bytes(input.take()?) {
-            indexes.push(u32::from_le_bytes(input.take()?));
-        }
-        cursor.partly.push((position, indexes));
-    }
-    cursor.filtered = match (is_filtered, input.0) {
-        (false, []) => None,
-        (false, _) => return Err(StoreError::damaged("a cursor ends too late")),
-        // An earlier format did not say.
-        (true, []) => Some(Filtered { has_kept_back: true, ..Filtered::default() }),
-        (true, json) => serde_json::from_slice(json)
-            .map(Some)
-            .map_err(|error| StoreError::damaged(&format!("the end of a cursor cannot be read: {error}")))?,
-    };
-    Ok(cursor)
 }
 
 /// What the keys of a subscription's rows begin with. The name's length stands before it, so that no name
@@ -349,35 +275,7 @@ mod tests {
         (0_u64..4, 0_u64..40).prop_map(|(ledger, entry)| Position { ledger, entry })
     }
 
-    #[test]
-    fn filters_of_an_earlier_format_may_have_kept_something_back() {
-        let earlier = encode_cursor(&CursorState { done: vec![FILTERED], ..CursorState::default() });
-        let filtered = Some(Filtered { has_kept_back: true, ..Filtered::default() });
-        assert_eq!(decode_cursor(&earlier).unwrap(), CursorState { filtered, ..CursorState::default() });
-    }
-
     proptest! {
-        #[test]
-        fn cursor_survives_encoding(
-            mark_delete in proptest::option::of(positions()),
-            done in proptest::collection::vec((positions(), positions()), 0..20),
-            partly in proptest::collection::vec((positions(), proptest::collection::vec(any::<u32>(), 0..5)), 0..20),
-            filtered in proptest::option::of((any::<bool>(), positions(), ".*")),
-        ) {
-            let filtered = filtered.map(|(has_kept_back, at, name)| {
-                Filtered { has_kept_back, sent_up_to: Some(at), cumulative: Some((name, at)) }
-            });
-            let cursor = CursorState { mark_delete, done, partly, filtered };
-            prop_assert_eq!(decode_cursor(&encode_cursor(&cursor)).unwrap(), cursor);
-        }
-
-        #[test]
-        fn any_bytes_are_a_cursor_or_an_error(bytes in proptest::collection::vec(0_u8..3, 0..80)) {
-            if let Ok(cursor) = decode_cursor(&bytes) {
-                prop_assert!(encode_cursor(&cursor).len() <= bytes.len());
-            }
-        }
-
         #[test]
         fn a_row_survives_encoding(
             (messages, times, since, at) in any::<(u32, u32, u64, u64)>(),
@@ -410,15 +308,6 @@ mod tests {
             let key = |(topic, position)| entry_key(TopicId(topic), position);
             prop_assert_eq!(key(a).cmp(&key(b)), a.cmp(&b));
         }
-    }
-
-    #[test]
-    fn a_cursor_with_too_many_holes_keeps_its_first() {
-        let at = |entry| Position { ledger: 7, entry };
-        let runs = |count: u64| (0..count).map(|i| (at(3 * i), at(3 * i + 1))).collect();
-        let kept =
-            |done| decode_cursor(&encode_cursor(&CursorState { done, ..CursorState::default() })).unwrap();
-        assert_eq!(kept(runs(MAX_CURSOR_PARTS as u64 + 5)).done, runs(MAX_CURSOR_PARTS as u64));
     }
 
     #[test]

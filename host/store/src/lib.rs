@@ -52,6 +52,6 @@ pub use ledgers::{LedgerInfo, Roll, Rolling};
 pub use neighbours::Neighbours;
 pub use offload::{Address, Local, Offload, OffloadOptions, Offloaded, ReadFirst};
 pub use quarantine::{MessagePlace, Row, RowChanges, row_key_bytes};
-pub use records::{CursorState, Filtered, Records};
+pub use records::{AliasedPart, CursorState, Filtered, Records};
 pub use room::{Room, Taken};
 pub use store::{FORMAT, Options, Recovered, Store, StoreError};

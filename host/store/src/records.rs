@@ -28,7 +28,7 @@ pub struct Records {
 /// `partly` all but the indexes named there.
 ///
 /// Its size grows with the holes in what is acknowledged, not with the acknowledgements. Of more than
-/// 100,000 runs, or partly acknowledged entries, only the first so many are kept; what is left out is
+/// 100,000 runs only the first 100,000 are kept; what is left out is
 /// delivered again after a restart. Pulsar: `managedLedgerMaxUnackedRangesToPersist`, 10,000.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorState {
@@ -39,8 +39,26 @@ pub struct CursorState {
     pub done: Vec<(Position, Position)>,
     /// Batches beyond it, ascending, of which only these indexes are still to be acknowledged.
     pub partly: Vec<(Position, Vec<u32>)>,
+    /// Unacknowledged messages that were moved out of their batch's id. Of an entry that is listed here, the
+    /// messages under its own id are those in `partly`: none, if it is not listed there.
+    pub aliased: Vec<AliasedPart>,
+    /// Clients may hold batches up to here that were rewritten, so that their indexes differ from the producer's.
+    pub rewritten_up_to: Option<Position>,
     /// There if filters may have judged some of what is not acknowledged.
     pub filtered: Option<Filtered>,
+}
+
+/// Messages of a batch that one subscription delivers under an id of their own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AliasedPart {
+    /// The batch.
+    pub position: Position,
+    /// The number of messages in the batch.
+    pub messages: u32,
+    /// The entry id that clients see instead of the batch's.
+    pub alias: u64,
+    /// The indexes of the unacknowledged messages, ascending.
+    pub indexes: Vec<u32>,
 }
 
 /// What filters have done to the messages that clients had from the process before, and may acknowledge to the next.
@@ -264,6 +282,14 @@ impl Records {
         })?;
         self.log.sync_soon();
         Ok(())
+    }
+
+    /// Makes all cursors written so far survive the end of the machine.
+    ///
+    /// # Errors
+    /// When the disk cannot be written.
+    pub fn sync(&self) -> Result<(), StoreError> {
+        self.log.disk.sync()
     }
 
     /// All cursors of a topic, by subscription.

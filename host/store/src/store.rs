@@ -20,7 +20,7 @@ use crate::records::Records;
 use crate::room::Room;
 
 /// The version of the data format that this weir writes and reads.
-pub const FORMAT: u32 = 6;
+pub const FORMAT: u32 = 7;
 
 /// The oldest format that is read: it becomes [`FORMAT`] when it is opened, and is refused by older weirs then.
 const OLDEST_FORMAT: u32 = 1;

@@ -156,6 +156,7 @@ fn all_is_there_after_reopening() {
         done: vec![(Position { ledger: 0, entry: 7 }, Position { ledger: 4, entry: 8 })],
         partly: vec![(Position { ledger: 0, entry: 5 }, vec![1, 4])],
         filtered: Some(crate::Filtered::default()),
+        ..CursorState::default()
     };
     let before = {
         let store = open(&folder);

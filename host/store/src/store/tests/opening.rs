@@ -17,20 +17,20 @@ fn a_folder_of_another_format_is_refused_and_left_alone() {
     };
     let ours = fs::read(&file).unwrap();
     assert_eq!(
-        refused(Some(b"weir store format 7\n")),
-        " holds data of format 7, this weir reads formats up to 6"
+        refused(Some(b"weir store format 8\n")),
+        " holds data of format 8, this weir reads formats up to 7"
     );
     assert_eq!(
         refused(Some(b"weir store format 0\n")),
-        " holds data of format 0, this weir reads formats up to 6"
+        " holds data of format 0, this weir reads formats up to 7"
     );
     assert_eq!(
         refused(Some(b"\xff\xfe")),
-        " holds data of format unknown (its file `format` is not text), this weir reads formats up to 6"
+        " holds data of format unknown (its file `format` is not text), this weir reads formats up to 7"
     );
     assert_eq!(
         refused(None),
-        " holds data of format unknown (its file `format` is missing), this weir reads formats up to 6"
+        " holds data of format unknown (its file `format` is missing), this weir reads formats up to 7"
     );
     fs::write(&file, ours).unwrap();
     assert_eq!(payloads(&open(&folder), A), ["a"]);
@@ -43,7 +43,7 @@ fn a_folder_of_the_format_before_is_taken_up() {
     append(&open(&folder), A, b"a", 1).unwrap();
     fs::write(&file, "weir store format 1\n").unwrap();
     assert_eq!(payloads(&open(&folder), A), ["a"]);
-    assert_eq!(fs::read_to_string(&file).unwrap(), "weir store format 6\n");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "weir store format 7\n");
 }
 
 #[test]

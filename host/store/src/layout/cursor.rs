@@ -1,0 +1,196 @@
+//! The stored form of a cursor.
+//!
+//! ```text
+//! layout | mark-delete | runs | partly acknowledged batches | aliased parts | rewritten up to | filter state as JSON
+//! ```
+//!
+//! Layout 0, of store formats up to 6, has no aliased parts and no rewrite position.
+
+use super::{Input, put_position};
+use crate::entries::Position;
+use crate::records::{AliasedPart, CursorState, Filtered};
+use crate::store::StoreError;
+
+const LAYOUT: u8 = 1;
+const LAYOUT_OF_FORMAT_6: u8 = 0;
+
+/// The number of acknowledged runs that are stored. Entries in further runs are delivered again after a restart.
+const MAX_RUNS: usize = 100_000;
+
+/// The last run of a cursor that ends with a filter state. It covers no entry.
+const FILTERED: (Position, Position) =
+    (Position { ledger: u64::MAX, entry: u64::MAX - 1 }, Position { ledger: u64::MAX, entry: u64::MAX });
+
+pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
+    let mut value = vec![LAYOUT];
+    put_optional(&mut value, cursor.mark_delete);
+    let done = &cursor.done[..cursor.done.len().min(MAX_RUNS)];
+    let filtered = cursor.filtered.as_ref().map(|_| &FILTERED);
+    put_count(&mut value, done.len() + usize::from(filtered.is_some()));
+    for (after, up_to) in done.iter().chain(filtered) {
+        put_position(&mut value, *after);
+        put_position(&mut value, *up_to);
+    }
+    put_count(&mut value, cursor.partly.len());
+    for (position, indexes) in &cursor.partly {
+        put_position(&mut value, *position);
+        put_indexes(&mut value, indexes);
+    }
+    put_count(&mut value, cursor.aliased.len());
+    for part in &cursor.aliased {
+        put_position(&mut value, part.position);
+        value.extend_from_slice(&part.messages.to_le_bytes());
+        value.extend_from_slice(&part.alias.to_le_bytes());
+        put_indexes(&mut value, &part.indexes);
+    }
+    put_optional(&mut value, cursor.rewritten_up_to);
+    if let Some(filtered) = &cursor.filtered {
+        serde_json::to_writer(&mut value, filtered).expect("it has no map, and a vector takes everything");
+    }
+    value
+}
+
+pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
+    let mut input = Input(value);
+    let layout = input.u8()?;
+    if ![LAYOUT, LAYOUT_OF_FORMAT_6].contains(&layout) {
+        return Err(StoreError::damaged("a cursor begins with an unknown layout"));
+    }
+    let mut cursor = CursorState { mark_delete: optional(&mut input)?, ..CursorState::default() };
+    for _ in 0..input.u64_le()? {
+        cursor.done.push((input.position()?, input.position()?));
+    }
+    let is_filtered = cursor.done.pop_if(|run| *run == FILTERED).is_some();
+    for _ in 0..input.u64_le()? {
+        cursor.partly.push((input.position()?, indexes(&mut input)?));
+    }
+    if layout == LAYOUT {
+        for _ in 0..input.u64_le()? {
+            cursor.aliased.push(AliasedPart {
+                position: input.position()?,
+                messages: u32::from_le_bytes(input.take()?),
+                alias: input.u64_le()?,
+                indexes: indexes(&mut input)?,
+            });
+        }
+        cursor.rewritten_up_to = optional(&mut input)?;
+    }
+    cursor.filtered = match (is_filtered, input.0) {
+        (false, []) => None,
+        (false, _) => return Err(StoreError::damaged("a cursor ends too late")),
+        // Format 5 stored only that there were filters.
+        (true, []) => Some(Filtered { has_kept_back: true, ..Filtered::default() }),
+        (true, json) => serde_json::from_slice(json)
+            .map(Some)
+            .map_err(|error| StoreError::damaged(&format!("the end of a cursor cannot be read: {error}")))?,
+    };
+    if layout == LAYOUT_OF_FORMAT_6 {
+        // That version rewrote every batch that was filtered or partly acknowledged.
+        let filtered = cursor.filtered.as_ref().map(|filtered| filtered.sent_up_to.unwrap_or(FILTERED.1));
+        cursor.rewritten_up_to = filtered.max(cursor.partly.last().map(|(position, _)| *position));
+    }
+    Ok(cursor)
+}
+
+fn put_count(value: &mut Vec<u8>, count: usize) {
+    value.extend_from_slice(&(count as u64).to_le_bytes());
+}
+
+fn put_optional(value: &mut Vec<u8>, position: Option<Position>) {
+    value.push(u8::from(position.is_some()));
+    position.into_iter().for_each(|position| put_position(value, position));
+}
+
+fn optional(input: &mut Input<'_>) -> Result<Option<Position>, StoreError> {
+    (input.u8()? != 0).then(|| input.position()).transpose()
+}
+
+fn put_indexes(value: &mut Vec<u8>, indexes: &[u32]) {
+    put_count(value, indexes.len());
+    indexes.iter().for_each(|index| value.extend_from_slice(&index.to_le_bytes()));
+}
+
+fn indexes(input: &mut Input<'_>) -> Result<Vec<u32>, StoreError> {
+    (0..input.u64_le()?).map(|_| input.take().map(u32::from_le_bytes)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const fn at(entry: u64) -> Position {
+        Position { ledger: 7, entry }
+    }
+
+    fn positions() -> impl Strategy<Value = Position> {
+        (0_u64..4, 0_u64..40).prop_map(|(ledger, entry)| Position { ledger, entry })
+    }
+
+    /// A cursor of format 6 with these partly acknowledged batches and this filter state.
+    fn of_format_6(partly: &[Position], filtered: Option<&str>) -> CursorState {
+        let mut value = vec![LAYOUT_OF_FORMAT_6, 0];
+        put_count(&mut value, usize::from(filtered.is_some()));
+        filtered.iter().flat_map(|_| [FILTERED.0, FILTERED.1]).for_each(|end| put_position(&mut value, end));
+        put_count(&mut value, partly.len());
+        for position in partly {
+            put_position(&mut value, *position);
+            put_indexes(&mut value, &[1]);
+        }
+        value.extend_from_slice(filtered.unwrap_or_default().as_bytes());
+        decode_cursor(&value).unwrap()
+    }
+
+    #[test]
+    fn older_formats_may_have_rewritten_what_they_sent() {
+        let at_rest = r#"{"has_kept_back":false,"sent_up_to":{"ledger":7,"entry":5},"cumulative":null}"#;
+        let at_work = r#"{"has_kept_back":false,"sent_up_to":null,"cumulative":null}"#;
+        for (partly, filtered, rewritten_up_to, has_kept_back) in [
+            (&[][..], None, None, None),
+            (&[at(2), at(3)], None, Some(at(3)), None),
+            (&[at(2)], Some(at_rest), Some(at(5)), Some(false)),
+            (&[], Some(at_work), Some(FILTERED.1), Some(false)),
+            (&[], Some(""), Some(FILTERED.1), Some(true)),
+        ] {
+            let cursor = of_format_6(partly, filtered);
+            assert_eq!(cursor.partly, partly.iter().map(|at| (*at, vec![1])).collect::<Vec<_>>());
+            assert_eq!(cursor.rewritten_up_to, rewritten_up_to, "{filtered:?}");
+            assert_eq!(cursor.filtered.map(|filtered| filtered.has_kept_back), has_kept_back);
+        }
+    }
+
+    #[test]
+    fn a_cursor_with_too_many_holes_keeps_its_first() {
+        let runs = |count: u64| (0..count).map(|i| (at(3 * i), at(3 * i + 1))).collect();
+        let kept =
+            |done| decode_cursor(&encode_cursor(&CursorState { done, ..CursorState::default() })).unwrap();
+        assert_eq!(kept(runs(MAX_RUNS as u64 + 5)).done, runs(MAX_RUNS as u64));
+    }
+
+    proptest! {
+        #[test]
+        fn cursor_survives_encoding(
+            (mark_delete, rewritten_up_to) in (prop::option::of(positions()), prop::option::of(positions())),
+            done in prop::collection::vec((positions(), positions()), 0..20),
+            partly in prop::collection::vec((positions(), any::<Vec<u32>>()), 0..20),
+            aliased in prop::collection::vec((positions(), any::<(u32, u64, Vec<u32>)>()), 0..5),
+            filtered in prop::option::of((any::<bool>(), positions(), ".*")),
+        ) {
+            let filtered = filtered.map(|(has_kept_back, at, name)| {
+                Filtered { has_kept_back, sent_up_to: Some(at), cumulative: Some((name, at)) }
+            });
+            let part = |(position, (messages, alias, indexes))| AliasedPart { position, messages, alias, indexes };
+            let aliased = aliased.into_iter().map(part).collect();
+            let cursor = CursorState { mark_delete, done, partly, aliased, rewritten_up_to, filtered };
+            prop_assert_eq!(decode_cursor(&encode_cursor(&cursor)).unwrap(), cursor);
+        }
+
+        #[test]
+        fn any_bytes_are_a_cursor_or_an_error(bytes in prop::collection::vec(0_u8..3, 0..80)) {
+            if let Ok(cursor) = decode_cursor(&bytes) {
+                prop_assert_eq!(decode_cursor(&encode_cursor(&cursor)).unwrap(), cursor);
+            }
+        }
+    }
+}
