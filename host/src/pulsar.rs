@@ -5,6 +5,7 @@
 //! and their outcome into an answer. What a failure is called on the wire is decided in [`errors`] alone.
 
 mod ack;
+mod client_kind;
 mod connection;
 mod consumer;
 mod decoder;
@@ -48,6 +49,7 @@ use crate::metrics::Metrics;
 pub(crate) use decoder::{MOST_UNPACKED, PulsarEntries};
 pub(crate) use http::as_http;
 pub(crate) use lookup::check_listener_name;
+pub(crate) use seek::last_batch_index;
 pub(crate) use shown::show;
 
 /// What all connections share.

@@ -462,7 +462,9 @@ impl Broker {
     /// # Errors
     /// When it does not exist (a partitioned base has no stats of its own).
     pub async fn stats(&self, name: &TopicName) -> Result<TopicStats, BrokerError> {
-        self.topic(name, false).await?.stats().await
+        let stats = self.topic(name, false).await?.stats().await?;
+        let topic_creation_time_stamp = self.catalogue().created_at(&name.base());
+        Ok(TopicStats { topic_creation_time_stamp, ..stats })
     }
 
     /// What a topic, or one partition, tells of its ledgers and cursors.

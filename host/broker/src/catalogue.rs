@@ -17,6 +17,7 @@ use weir_listing::{Index, Properties};
 use weir_store::{EntryLog, Records, TopicId};
 
 use crate::error::BrokerError;
+use crate::retention::now;
 
 /// The most properties of one topic, producer or consumer.
 const MAX_PROPERTIES: usize = 1_000;
@@ -49,6 +50,9 @@ struct TopicRecord {
     ids: Box<[TopicId]>,
     partitioned: bool,
     properties: Properties,
+    /// When it was created, in milliseconds since 1970; 0 if a version that did not record this created it.
+    #[serde(default)]
+    created_at: u64,
     /// Somebody used it, and it is not persistent: it is not written down, and goes when nobody uses it.
     #[serde(skip)]
     only_in_use: bool,
@@ -300,7 +304,16 @@ impl Catalogue {
         let n = self.check_partitions(name, partitions)?;
         self.check_new(name)?;
         let (ids, partitioned) = (self.records.new_topic_ids(n)?.into(), partitions.is_some());
-        self.put(name, TopicRecord { ids, partitioned, properties: properties.into(), only_in_use: false })
+        self.put(
+            name,
+            TopicRecord {
+                ids,
+                partitioned,
+                properties: properties.into(),
+                created_at: now(),
+                only_in_use: false,
+            },
+        )
     }
 
     /// Makes a topic for somebody who uses it.
@@ -311,7 +324,10 @@ impl Catalogue {
         self.check_new(name)?;
         let ids = [TopicId(self.next_unwritten.fetch_add(1, Ordering::Relaxed))].into();
         let properties = Properties::default();
-        self.show(name, TopicRecord { ids, partitioned: false, properties, only_in_use: true });
+        self.show(
+            name,
+            TopicRecord { ids, partitioned: false, properties, created_at: now(), only_in_use: true },
+        );
         Ok(())
     }
 
@@ -328,7 +344,9 @@ impl Catalogue {
             return Ok(());
         }
         let ids = self.records.new_topic_ids(u32::try_from(names.len()).unwrap_or(u32::MAX))?;
+        let created_at = now();
         let record = |id| TopicRecord {
+            created_at,
             ids: [id].into(),
             partitioned: false,
             properties: Properties::default(),
@@ -338,6 +356,11 @@ impl Catalogue {
         self.records.put_all(TOPICS, rows)?;
         names.iter().zip(ids).for_each(|(name, id)| self.show(name, record(id)));
         Ok(())
+    }
+
+    /// When a topic was created, in milliseconds since 1970; 0 if that is not known.
+    pub(crate) fn created_at(&self, base: &TopicName) -> u64 {
+        self.table.read().topic(base).map_or(0, |record| record.created_at)
     }
 
     /// Whether a topic is there only because somebody uses it.

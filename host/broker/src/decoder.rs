@@ -10,7 +10,7 @@ pub trait EntryDecoder: Send + Sync + 'static {
     /// Opens an entry: decompresses and splits it. Called on a judging thread.
     ///
     /// # Errors
-    /// When the bytes are not an entry (encrypted, corrupt, too large when decompressed). Where the binding
+    /// When not even the metadata of its messages can be read (a batch that is encrypted, corrupt or too large). Where the binding
     /// says to deliver what breaks it is delivered then, else it is withheld: no filter has judged it, so
     /// it is never acknowledged.
     fn open(&self, entry: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError>;
@@ -105,6 +105,18 @@ pub trait OpenedEntry: Send + Sync {
     /// # Errors
     /// When it cannot be written (a codec failed).
     fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError>;
+
+    /// As [`keep`](Self::keep), with an empty slot in place of each other message and `padding` further empty slots at
+    /// the end, so that the kept messages keep their indexes.
+    ///
+    /// # Errors
+    /// As `keep`.
+    fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
+
+    /// Why its payload is missing from views, if only its metadata could be read: it is encrypted, for example.
+    fn payload_error(&self) -> Option<&DecodeError> {
+        None
+    }
 }
 
 /// Why an entry's messages cannot be seen.

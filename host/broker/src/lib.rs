@@ -55,12 +55,14 @@ pub use quarantine::MAX_QUARANTINE_PAGE;
 pub use retention::{Retention, RetentionPolicy};
 pub use schemas::{MAX_DEFINITION, TopicSchema};
 pub use stats::{
-    ConsumerStats, FilterStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
+    ClientOrigin, ConsumerStats, FilterStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats,
+    average_size, earliest_time,
 };
 pub use stored::Placed;
 pub use subscription::{
     Ack, AckKind, BacklogAnalysis, Consumer, ConsumerOptions, Deliveries, Delivery, Ends, KeyHash, KeyRanges,
-    Last, Quarantined, SeekTo, Start, State, SubscriptionType, WhichQuarantined, Why,
+    Last, PartialBatches, Quarantined, SeekTo, Start, State, SubscriptionType, WhichQuarantined, Why,
+    is_alias,
 };
 pub use topic::{AccessMode, Admitted, OffloadStatus, ProducerOptions, Queued, Topic};
 pub use viewing::{Replay, Replayed};

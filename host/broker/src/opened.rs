@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use weir_filter::{Messages, Rows, SharedView, TopicName};
+use weir_filter::{Field, Messages, Rows, SharedView, TopicName};
 use weir_store::{Position, StoredEntry, TopicId};
 
 use crate::decoder::{DecodeError, OpenedEntry};
@@ -149,6 +149,16 @@ impl Opened {
 
     pub(crate) fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {
         self.entry().ok_or_else(|| DecodeError("it has only one message".to_owned()))?.keep(keep)
+    }
+
+    pub(crate) fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
+        self.entry().ok_or_else(|| DecodeError("it has only one message".to_owned()))?.mask(keep, padding)
+    }
+
+    /// Fails if filters that read these fields would miss its payload.
+    pub(crate) fn check_reads(&self, fields: &[Field]) -> Result<(), DecodeError> {
+        let missing = self.entry().and_then(OpenedEntry::payload_error);
+        missing.filter(|_| fields.contains(&Field::Payload)).cloned().map_or(Ok(()), Err)
     }
 
     /// Whether its message is not in a view before later entries are.

@@ -14,7 +14,7 @@ use weir_store::{Position, Series, StoreError, Taken};
 use crate::decoder::Sequence;
 use crate::error::BrokerError;
 use crate::pace::Pace;
-use crate::stats::{PublisherStats, average_size};
+use crate::stats::{ClientOrigin, PublisherStats, average_size};
 use crate::subscription::moment;
 use crate::topic::{AccessMode, Topic};
 
@@ -39,6 +39,7 @@ pub(crate) struct Badge {
     pub(crate) id: u64,
     pub(crate) name: String,
     metadata: BTreeMap<String, String>,
+    origin: ClientOrigin,
     access: AccessMode,
     since: SystemTime,
     messages: AtomicU64,
@@ -60,11 +61,18 @@ struct Gate {
 }
 
 impl Badge {
-    pub(crate) fn new(id: u64, name: String, metadata: BTreeMap<String, String>, access: AccessMode) -> Self {
+    pub(crate) fn new(
+        id: u64,
+        name: String,
+        metadata: BTreeMap<String, String>,
+        origin: ClientOrigin,
+        access: AccessMode,
+    ) -> Self {
         Self {
             id,
             name,
             metadata,
+            origin,
             access,
             since: SystemTime::now(),
             messages: AtomicU64::new(0),
@@ -102,6 +110,7 @@ impl Badge {
             average_msg_size: average_size(bytes, messages),
             connected_since: moment(self.since),
             metadata: self.metadata.clone(),
+            origin: self.origin.clone(),
         }
     }
 }

@@ -45,6 +45,12 @@ pub struct TopicStats {
     pub last_offload_success_time_stamp: u64,
     /// When offloading failed last, likewise.
     pub last_offload_failure_time_stamp: u64,
+    /// When the topic was created, in milliseconds since 1970; 0 if that is not known.
+    pub topic_creation_time_stamp: u64,
+    /// The publish time of the last stored message; 0 if there is none.
+    pub last_publish_time_stamp: u64,
+    /// The earliest `earliest_msg_publish_time_in_backlog` of its subscriptions.
+    pub earliest_msg_publish_time_in_backlogs: u64,
     /// The backlog of the slowest subscription, in bytes of its unread entries.
     pub backlog_size: u64,
     /// Whether what producers send again is stored once: `Enabled` or `Disabled`.
@@ -58,6 +64,16 @@ pub struct TopicStats {
     pub topic_epoch: Option<u64>,
     /// Subscriptions by name.
     pub subscriptions: BTreeMap<String, SubscriptionStats>,
+}
+
+/// Where a client connects from, and what it runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientOrigin {
+    /// Its socket address as Pulsar writes it: `/host:port`.
+    pub address: String,
+    /// The version that it sent when it connected.
+    pub client_version: String,
 }
 
 /// A connected producer.
@@ -84,6 +100,9 @@ pub struct PublisherStats {
     pub connected_since: String,
     /// What the client says of itself.
     pub metadata: BTreeMap<String, String>,
+    /// Its client.
+    #[serde(flatten)]
+    pub origin: ClientOrigin,
 }
 
 impl PublisherStats {
@@ -112,6 +131,13 @@ pub struct SubscriptionStats {
     /// Messages that are not acknowledged: unread ones and those out at consumers or waiting. (Pulsar
     /// counts entries here; a batch counts with its messages.)
     pub msg_backlog: u64,
+    /// The backlog without `msg_delayed`.
+    pub msg_backlog_no_delayed: u64,
+    /// Messages that dispatch has read and holds back until the time that their producer set.
+    pub msg_delayed: u64,
+    /// The publish time of the oldest unacknowledged message, if that was [asked for](crate::Topic::add_backlog_times);
+    /// else, and without a backlog, 0.
+    pub earliest_msg_publish_time_in_backlog: u64,
     /// Entries that are not acknowledged.
     pub backlog_entries: u64,
     /// Bytes from the first one that is not acknowledged on, as Pulsar counts them.
@@ -169,6 +195,12 @@ impl SubscriptionStats {
         self.msg_rate_redeliver += other.msg_rate_redeliver;
         self.message_ack_rate += other.message_ack_rate;
         self.msg_backlog += other.msg_backlog;
+        self.msg_backlog_no_delayed += other.msg_backlog_no_delayed;
+        self.msg_delayed += other.msg_delayed;
+        self.earliest_msg_publish_time_in_backlog = earliest_time([
+            self.earliest_msg_publish_time_in_backlog,
+            other.earliest_msg_publish_time_in_backlog,
+        ]);
         self.backlog_entries += other.backlog_entries;
         self.backlog_size += other.backlog_size;
         self.unacked_messages += other.unacked_messages;
@@ -204,6 +236,11 @@ impl SubscriptionStats {
 #[expect(clippy::cast_precision_loss, reason = "a statistic; exact up to 2^52 bytes")]
 pub fn average_size(bytes: u64, messages: u64) -> f64 {
     if messages == 0 { 0.0 } else { bytes as f64 / messages as f64 }
+}
+
+/// The earliest of some times, where 0 stands for none.
+pub fn earliest_time(times: impl IntoIterator<Item = u64>) -> u64 {
+    times.into_iter().filter(|time| *time > 0).min().unwrap_or(0)
 }
 
 fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
@@ -320,6 +357,11 @@ pub struct ConsumerStats {
     pub connected_since: String,
     /// What the client says of itself.
     pub metadata: BTreeMap<String, String>,
+    /// Its client.
+    #[serde(flatten)]
+    pub origin: ClientOrigin,
+    /// When it last asked for messages, in milliseconds since 1970; 0 if it has not.
+    pub last_consumed_flow_timestamp: u64,
 }
 
 impl ConsumerStats {

@@ -102,8 +102,6 @@ impl Topic {
     /// # Errors
     /// When there is no such subscription, or the store cannot read or write; nothing has changed then.
     pub async fn seek(&self, subscription: &str, to: SeekTo) -> Result<(), BrokerError> {
-        let subscription = self.subscription(subscription)?;
-        let mark_delete = self.core().find(to).await?;
-        subscription.seek(mark_delete).await
+        self.subscription(subscription)?.seek(to).await
     }
 }

@@ -11,9 +11,12 @@ mod holding;
 mod joining;
 mod judging;
 mod naming;
+mod parcel;
+mod part;
 mod properties;
 mod quarantine;
 mod seat;
+mod snapshot;
 mod standing;
 mod steps;
 mod why;
@@ -32,12 +35,14 @@ use weir_store::{CursorState, Filtered, MessagePlace, Position, Search, StoredEn
 
 pub use self::analysis::BacklogAnalysis;
 pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
-use self::cursor::Written;
+use self::cursor::{Target, Written};
 pub(crate) use self::cursor::{before, next};
 pub(crate) use self::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 pub(crate) use self::joining::{Rest, Rests, look_for_rest};
 pub(crate) use self::judging::kept;
 pub(crate) use self::judging::{For, judge};
+pub use self::parcel::PartialBatches;
+pub use self::part::is_alias;
 pub(crate) use self::properties::{
     Properties, forget as forget_properties, read as read_properties, write as write_properties,
 };
@@ -60,7 +65,7 @@ use crate::figures::SubscriptionFigures;
 use crate::internal::spell;
 use crate::pace::OutgoingRates;
 use crate::passing::{Inbox, Passing};
-use crate::stats::SubscriptionStats;
+use crate::stats::{ClientOrigin, SubscriptionStats};
 use crate::topic::{Core, Topic};
 use crate::viewing::Whose;
 
@@ -118,6 +123,8 @@ pub enum SeekTo {
     /// To this entry: it is the next to be delivered. One beyond the last entry is as
     /// [`Latest`](Self::Latest).
     Position(Position),
+    /// To this message of a batch, counted as its producer did. An index beyond the batch means the next entry.
+    Message(MessagePlace),
     /// To the first entry published at or after this time, in milliseconds since 1970. Found by halving, as
     /// Pulsar does: exact as long as the times do not go back from one entry to the next.
     PublishTime(u64),
@@ -144,13 +151,19 @@ pub struct ConsumerOptions {
     pub subscription_properties: BTreeMap<String, String>,
     /// It takes messages of any schema, also of one that the topic gets later.
     pub any_schema: bool,
-    /// The lower, the better: who gets everything on a failover subscription.
+    /// The lower, the better: who gets everything on a failover subscription, and who is served first on a shared one.
     pub priority: i32,
     /// The hashes of keys that it wants on a key-shared subscription: at least one range, none of them another's.
-    /// `None`: the broker shares the keys.
+    /// `None`: the broker shares the keys. On an exclusive subscription that is not durable, other keys are skipped.
     pub key_ranges: Option<KeyRanges>,
     /// See [`Delivery::consumer_epoch`]; `None` if its client counts none.
     pub consumer_epoch: Option<u64>,
+    /// How it receives filtered batches.
+    pub partial_batches: PartialBatches,
+    /// It is a reader: its client acknowledges by itself, and only to let the broker forget.
+    pub is_reader: bool,
+    /// Its client, for statistics.
+    pub origin: ClientOrigin,
     /// The share of its connection ([`Broker::share`](crate::Broker::share)).
     pub share: Share,
 }
@@ -169,7 +182,7 @@ pub struct Ends {
 pub struct Last {
     /// Where it lies.
     pub position: Position,
-    /// How many messages of it are delivered.
+    /// One more than the batch index of the last message that the consumer gets of it.
     pub messages: u32,
     /// Its bytes, as stored.
     pub entry: Bytes,
@@ -268,6 +281,7 @@ impl Subscription {
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
             max_read_entries: MAX_READ_ENTRIES,
             is_passing: topic.passing.is_some(),
+            incarnation: topic.engine.opened,
         };
         let window = Window::resume(cursor, rows, before, limits).that_began(began);
         let is_as_written = window.version() == 0;
@@ -308,9 +322,18 @@ impl Subscription {
         /// Each costs some hundred bytes and its queue.
         const MAX_CONSUMERS: usize = 10_000;
         let mut window = self.window.lock();
-        if self.durable != options.durable && !(self.durable && window.seats.is_empty()) {
-            let is = if self.durable { "durable" } else { "not durable" };
-            return Err(BrokerError::ConsumerBusy(format!("subscription {} is {is}", self.name)));
+        if self.durable != options.durable {
+            let (is, other) =
+                if self.durable { ("durable", "non-durable") } else { ("non-durable", "durable") };
+            return Err(BrokerError::NotAllowed(format!(
+                "a {is} subscription named {} already exists; give the {other} one another name",
+                self.name
+            )));
+        }
+        let reads_some_keys = options.kind == SubscriptionType::Exclusive && !self.durable;
+        if options.key_ranges.is_some() && options.kind != SubscriptionType::KeyShared && !reads_some_keys {
+            let reason = "key hash ranges apply only to Key_Shared subscriptions and to readers";
+            return Err(BrokerError::NotAllowed(reason.to_owned()));
         }
         match window.kind.filter(|_| !window.seats.is_empty()) {
             Some(SubscriptionType::Exclusive) => {
@@ -326,10 +349,9 @@ impl Subscription {
             Some(_) => {}
             None => window.share_as(options.kind, self.topic.name.partition()),
         }
-        let ranges = options.key_ranges.as_ref().filter(|_| options.kind == SubscriptionType::KeyShared);
-        window.check_ranges(ranges).map_err(BrokerError::ConsumerAssign)?;
+        window.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
         let wake = Arc::new(Notify::new());
-        let name = options.consumer_name.clone();
+        let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
         let seat = Seat::new(options, Arc::clone(&wake));
         let active = seat.active.subscribe();
         let id = window.sit(seat);
@@ -337,7 +359,8 @@ impl Subscription {
         // Another one may get everything now, and have permits.
         self.wake.notify_one();
         self.handles.fetch_add(1, Ordering::AcqRel);
-        let consumer = Consumer { topic: Arc::clone(topic), subscription: Arc::clone(self), id, name };
+        let consumer =
+            Consumer { topic: Arc::clone(topic), subscription: Arc::clone(self), id, name, batches };
         Ok((consumer, Deliveries { subscription: Arc::clone(self), id, wake, active }))
     }
 
@@ -370,13 +393,25 @@ impl Subscription {
     }
 
     /// Moves the cursor, durably, and closes all consumers.
-    pub(crate) async fn seek(self: &Arc<Self>, mark_delete: Option<Position>) -> Result<(), BrokerError> {
+    pub(crate) async fn seek(self: &Arc<Self>, to: SeekTo) -> Result<(), BrokerError> {
+        let target = self.target(to).await?;
         if self.durable {
-            return cursor::move_to(Arc::clone(self), mark_delete).await;
+            return cursor::move_to(Arc::clone(self), target).await;
         }
-        self.window.lock().seek(mark_delete, BTreeSet::new());
+        self.window.lock().seek(&target, BTreeSet::new());
         self.wake.notify_one();
         Ok(())
+    }
+
+    async fn target(&self, to: SeekTo) -> Result<Target, BrokerError> {
+        let whole = Target { mark_delete: self.topic.find(to).await?, within: None };
+        let SeekTo::Message(MessagePlace { position, index: index @ 1.. }) = to else { return Ok(whole) };
+        let read = move |core: &Arc<Core>| Ok(core.log.read(core.id, position, 1, 0)?.pop());
+        Ok(match self.topic.blocking("seeking", read).await?.filter(|entry| entry.position == position) {
+            None => whole,
+            Some(entry) if index >= entry.messages => Target { mark_delete: Some(position), within: None },
+            Some(entry) => Target { within: Some((position, (index..entry.messages).collect())), ..whole },
+        })
     }
 
     /// Whether any [`Consumer`] of it is left.
@@ -541,6 +576,8 @@ impl Subscription {
             unread.messages = unread.messages.saturating_sub(done);
         }
         stats.msg_backlog = unread.messages + window.open_messages;
+        stats.msg_delayed = window.delayed;
+        stats.msg_backlog_no_delayed = stats.msg_backlog.saturating_sub(window.delayed);
         stats.backlog_entries = unread.entries + window.open_entries;
         stats.backlog_size = self.topic.log.estimate_after(self.topic.id, window.mark_delete)?.bytes;
         stats.unacked_messages = window.unacked_messages;

@@ -11,6 +11,7 @@ mod holding;
 mod ledgers;
 mod model;
 mod offering;
+mod parts;
 mod passing;
 mod pieces;
 mod producers;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use weir_filter::{Domain, TopicName};
-use weir_store::{EntryLog, TopicId};
+use weir_store::{EntryLog, Position, TopicId};
 
 pub(crate) use self::engine::{Core, End, Engine};
 use crate::catalogue::check_properties_of;
@@ -25,7 +25,7 @@ use crate::figures::{Figures, Filtered};
 use crate::opened::Sharers;
 use crate::passing::Passing;
 use crate::scans::TopicScans;
-use crate::stats::{TopicStats, average_size};
+use crate::stats::{TopicStats, average_size, earliest_time};
 use crate::subscription::{MAX_CLIENT_NAME_BYTES, SeekTo, Subscription, read_properties};
 use crate::viewing::{Replay, Whose};
 
@@ -273,6 +273,15 @@ impl Topic {
             let offloaded = || ledgers.iter().filter_map(|one| Some((one, one.offloaded.as_ref()?)));
             let last_offloaded = offloaded().map(|(one, offloaded)| (offloaded.at, one.ledger)).max();
             let (last_offloaded_at, last_offloaded) = last_offloaded.unwrap_or_default();
+            let last_publish_time_stamp = match ledgers.iter().rfind(|one| one.holds.entries > 0) {
+                None => 0,
+                // Statistics do not wait for an object store.
+                Some(one) if one.offloaded.is_some() => one.closed_at.unwrap_or(0),
+                Some(one) => {
+                    let last = Position { ledger: one.ledger, entry: one.holds.entries - 1 };
+                    core.log.lend(core.id, last, 1, 0)?.first().map_or(0, |entry| core.publish_time(entry))
+                }
+            };
             let [msg_rate_in, msg_throughput_in] = core.pace.lock().per_second();
             let (messages, bytes) =
                 (core.messages_in.load(Ordering::Relaxed), core.bytes_in.load(Ordering::Relaxed));
@@ -290,6 +299,7 @@ impl Topic {
                 last_offload_ledger_id: last_offloaded,
                 last_offload_success_time_stamp: last_offloaded_at,
                 last_offload_failure_time_stamp: core.offload_failed_at.load(Ordering::Relaxed),
+                last_publish_time_stamp,
                 deduplication_status: if core.sequences.is_on() { "Enabled" } else { "Disabled" },
                 publishers,
                 waiting_publishers,
@@ -310,6 +320,25 @@ impl Topic {
             Ok(stats)
         };
         self.core.blocking("counting", count).await
+    }
+
+    /// Adds to its statistics how old each backlog is. This reads one entry for each subscription, which may be offloaded.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn add_backlog_times(&self, mut stats: TopicStats) -> Result<TopicStats, BrokerError> {
+        let subscriptions = self.state.lock().subscriptions.clone();
+        let read = move |core: &Arc<Core>| {
+            for (name, of_it) in stats.subscriptions.iter_mut().filter(|(_, one)| one.msg_backlog > 0) {
+                let oldest = subscriptions.get(name).map(|one| one.nth_open(1)).transpose()?.flatten();
+                of_it.earliest_msg_publish_time_in_backlog =
+                    oldest.map_or(0, |entry| core.publish_time(&entry));
+            }
+            let times = stats.subscriptions.values().map(|one| one.earliest_msg_publish_time_in_backlog);
+            stats.earliest_msg_publish_time_in_backlogs = earliest_time(times);
+            Ok(stats)
+        };
+        self.core.blocking("reading", read).await
     }
 }
 

@@ -107,6 +107,10 @@ impl Viewable for Judged {
         let opened: Result<Vec<_>, _> =
             self.entries.iter().map(|entry| entry.rest.open(&**decoder, &entry.bytes)).collect();
         let opened = opened.map_err(|error| error.to_string())?;
+        let missing = opened.iter().find_map(|opened| opened.payload_error());
+        if let Some(error) = missing.filter(|_| fields.contains(&Field::Payload)) {
+            return Err(error.to_string());
+        }
         let offered = self.entries.iter().map(|entry| &entry.offered);
         view(&self.whose, opened.iter().map(|opened| &**opened).zip(offered), fields, judge);
         Ok(())
@@ -179,12 +183,12 @@ impl Replay {
                     _ => Rest::None,
                 };
                 match rest.open(decoder, &entry.bytes) {
-                    Ok(opened) => {
+                    Ok(opened) if opened.payload_error().is_none() => {
                         messages += opened.len();
                         unpacked += opened.unpacked_bytes();
                         entries.push((entry.position, opened));
                     }
-                    Err(_no_filter_judges_it) => self.unreadable += u64::from(entry.messages),
+                    Ok(_) | Err(_) => self.unreadable += u64::from(entry.messages),
                 }
             }
         }

@@ -12,7 +12,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{BrokerError, Placed, Position, SeekTo, TopicName};
+use weir_broker::{BrokerError, MessagePlace, Placed, Position, SeekTo, TopicName};
 
 use super::api::{Api, get, post, put};
 use super::errors::Refusal;
@@ -81,6 +81,8 @@ pub(super) fn routes() -> Api {
 pub(super) struct SentId {
     ledger_id: i64,
     entry_id: i64,
+    /// Negative or missing: the whole entry.
+    batch_index: Option<i32>,
     #[serde(default, alias = "isExcluded")]
     excluded: bool,
 }
@@ -94,9 +96,13 @@ impl SentId {
     pub(super) fn place(&self) -> SeekTo {
         match (u64::try_from(self.ledger_id), u64::try_from(self.entry_id)) {
             (Ok(ledger), _) if ledger >= i64::MAX as u64 => SeekTo::Latest,
-            (Ok(ledger), Ok(entry)) => {
-                SeekTo::Position(Position { ledger, entry: entry + u64::from(self.excluded) })
-            }
+            (Ok(ledger), Ok(entry)) => match self.batch_index.and_then(|index| u32::try_from(index).ok()) {
+                Some(index) => SeekTo::Message(MessagePlace {
+                    position: Position { ledger, entry },
+                    index: index + u32::from(self.excluded),
+                }),
+                None => SeekTo::Position(Position { ledger, entry: entry + u64::from(self.excluded) }),
+            },
             (Ok(ledger), Err(_)) => SeekTo::Position(Position { ledger, entry: 0 }),
             (Err(_), _) => SeekTo::Earliest,
         }
@@ -133,7 +139,18 @@ fn shown(admin: &Admin, (position, entry): &Placed) -> Result<Response, Refusal>
 }
 
 async fn last(State(admin): Shared, Named(name): Named) -> Result<Json<Value>, Refusal> {
-    Ok(id(&name, admin.broker.topic(&name, false).await?.last()))
+    let topic = admin.broker.topic(&name, false).await?;
+    let Some(last) = topic.last() else { return Ok(id(&name, None)) };
+    let mut id = id(&name, Some(last));
+    match topic.entry(last).await {
+        Ok((_, entry)) => {
+            pulsar::last_batch_index(&entry).into_iter().for_each(|index| id["batchIndex"] = index.into())
+        }
+        // Retention has deleted it.
+        Err(BrokerError::MessageNotFound(_)) => {}
+        Err(other) => return Err(other.into()),
+    }
+    Ok(id)
 }
 
 #[derive(Deserialize)]
@@ -203,7 +220,9 @@ async fn backlog_size(
 ) -> Result<Json<u64>, Refusal> {
     let topic = admin.broker.topic(&name, false).await?;
     Ok(Json(match SentId::read(&body)?.place() {
-        SeekTo::Position(position) => topic.bytes_from(position).await?,
+        SeekTo::Position(position) | SeekTo::Message(MessagePlace { position, .. }) => {
+            topic.bytes_from(position).await?
+        }
         SeekTo::Latest => 0,
         _ => topic.bytes_from(Position { ledger: 0, entry: 0 }).await?,
     }))

@@ -7,8 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
-use serde_json::Value;
-use weir_broker::{BacklogAnalysis, BrokerError, Position, SeekTo, Start, Topic, TopicName};
+use weir_broker::{BacklogAnalysis, BrokerError, MessagePlace, Position, SeekTo, Start, Topic, TopicName};
 
 use super::api::{Api, get, post, put};
 use super::errors::Refusal;
@@ -38,9 +37,12 @@ struct Subscription {
     subscription: String,
 }
 
-/// What may be said of a new one. Whatever else is sent says where it begins.
-#[derive(Default, Deserialize)]
+/// What may be said of a new one.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Said {
+    ledger_id: Option<i64>,
+    entry_id: Option<i64>,
     properties: Option<BTreeMap<String, String>>,
 }
 
@@ -56,7 +58,7 @@ async fn list(State(admin): Shared, Named(name): Named) -> Result<Json<Vec<Strin
     Ok(Json(all.into_iter().collect()))
 }
 
-/// Body: the message id that comes first, `"earliest"`, or anything else for the end of the topic. With an id may stand
+/// Body: the message id that comes first, `"earliest"`, or `"latest"` or nothing for the end of the topic. With an id may stand
 /// `properties`, as Pulsar's clients send them.
 async fn create(
     State(admin): Shared,
@@ -64,27 +66,35 @@ async fn create(
     Segments(path): Segments<Subscription>,
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
-    let earliest = body.windows(8).any(|word| word.eq_ignore_ascii_case(b"earliest"));
-    let start = match SentId::read(&body).map(|id| id.place()) {
-        Ok(SeekTo::Earliest) => Start::Earliest,
-        Ok(SeekTo::Position(position)) => Start::At(position),
-        Err(_) if earliest => Start::Earliest,
-        _ => Start::Latest,
-    };
-    let is_said =
-        weir_text::json::from_slice::<Value>(&body).is_ok_and(|body| body.get("properties").is_some());
-    let Said { properties } = match is_said {
-        true => {
-            from_json(&body, "{\"ledgerId\": 5, \"entryId\": 3, \"properties\": {\"region\": \"west\"}}")?
-        }
-        false => Said::default(),
+    let (to, properties) = read_start(&body)?;
+    let start = match to {
+        SeekTo::Earliest => Start::Earliest,
+        SeekTo::Position(position) | SeekTo::Message(MessagePlace { position, .. }) => Start::At(position),
+        SeekTo::Latest | SeekTo::PublishTime(_) => Start::Latest,
     };
     let mut made = Vec::new();
     for topic in topics(&admin, &name, true).await? {
-        let properties = properties.clone().unwrap_or_default();
-        made.push(topic.create_subscription_with(&path.subscription, start, properties).await);
+        let created = topic.create_subscription_with(&path.subscription, start, properties.clone()).await;
+        if created.is_ok() && matches!(to, SeekTo::Message(MessagePlace { index: 1.., .. })) {
+            topic.seek(&path.subscription, to).await?;
+        }
+        made.push(created);
     }
     on_any(made, |error| matches!(error, BrokerError::AlreadyExists(_)))
+}
+
+/// Where a new subscription begins, and its properties.
+fn read_start(body: &[u8]) -> Result<(SeekTo, BTreeMap<String, String>), Refusal> {
+    const EXPECTED: &str =
+        "\"earliest\", \"latest\" or {\"ledgerId\": 5, \"entryId\": 3, \"properties\": {…}}";
+    match String::from_utf8_lossy(body).trim().trim_matches('"').to_ascii_lowercase().as_str() {
+        "earliest" => return Ok((SeekTo::Earliest, BTreeMap::new())),
+        "" | "null" | "latest" => return Ok((SeekTo::Latest, BTreeMap::new())),
+        _ => {}
+    }
+    let Said { properties, ledger_id, entry_id } = from_json(body, EXPECTED)?;
+    let to = if ledger_id.or(entry_id).is_some() { SentId::read(body)?.place() } else { SeekTo::Latest };
+    Ok((to, properties.unwrap_or_default()))
 }
 
 async fn delete(

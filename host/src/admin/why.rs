@@ -31,8 +31,8 @@ struct Asked {
 async fn why(State(admin): Shared, Params(asked): Params<Asked>) -> Result<Json<WhyMessage>, Refusal> {
     let Asked { topic, subscription, message, again } = asked;
     let topic = lying_in(&admin, &topic, &message).await?;
-    let (position, index) = (message.position, message.index);
-    let why = topic.why(&subscription, position, index).await?;
+    let why = topic.why(&subscription, message.position, message.index).await?;
+    let (position, index) = (why.place.position, message.index);
     let again = match again {
         true => Some(topic.judge_again(&subscription, position, Some(why.place.index)).await?),
         false => None,

@@ -1,11 +1,11 @@
 //! ACK and REDELIVER_UNACKNOWLEDGED_MESSAGES.
 
 use tracing::{debug, warn};
-use weir_broker::{Ack, AckKind, Position};
-use weir_wire::pulsar::ack_set;
+use weir_broker::{Ack, AckKind, Position, is_alias};
 use weir_wire::pulsar::command::{
     AckType, CommandAck, CommandAckResponse, CommandRedeliverUnacknowledgedMessages, MessageIdData,
 };
+use weir_wire::pulsar::{ServerError, ack_set};
 
 use super::connection::{Connection, Ended};
 use super::consumer::NO_EPOCH;
@@ -36,7 +36,16 @@ impl Connection<'_> {
         if let Some(error) = request.validation_error {
             warn!(topic = %consuming.topic, error, "a client could not read a message and acknowledges it");
         }
-        let acks: Vec<Ack> = request.message_id.iter().filter_map(|id| ack(id, kind)).collect();
+        if !request.properties.is_empty() {
+            warn!(topic = %consuming.topic, "an acknowledgement with cursor properties was refused");
+            let text = "cursor properties are not supported: acknowledge without properties";
+            return self.ack_response(&request, Some(Refused::new(ServerError::NotAllowedError, text))).await;
+        }
+        // An alias sorts before its whole ledger, although its messages may come after the seek's position.
+        let is_unseen =
+            |id: Position| is_alias(id) && consuming.discards_below.is_some_and(|at| at.ledger >= id.ledger);
+        let acks = request.message_id.iter().filter_map(|id| ack(id, kind));
+        let acks: Vec<Ack> = acks.filter(|ack| !is_unseen(ack.position)).collect();
         let acknowledged = consuming.consumer.acknowledge(kind, &acks);
         let response = answer(&request, None);
         if request.request_id.is_some() {

@@ -19,12 +19,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
-use weir_broker::Share;
+use weir_broker::{ClientOrigin, Share};
 use weir_listing::Client;
 use weir_wire::pulsar::command::{Command, CommandPing, CommandPong};
 use weir_wire::pulsar::{Frame, Limits};
 
 use super::Service;
+use super::client_kind::ClientKind;
 use super::consumer::Consuming;
 use super::errors::Refused;
 use super::frames;
@@ -70,6 +71,10 @@ pub(super) struct Connection<'s> {
     pub(super) local: SocketAddr,
     /// Who it is, for listings.
     pub(super) client: Client,
+    /// Its library.
+    pub(super) kind: ClientKind,
+    /// Its address and version, for statistics.
+    pub(super) origin: ClientOrigin,
     /// Whether the peer has said CONNECT.
     pub(super) greeted: bool,
     /// What is to be sent at once: pings, messages.
@@ -111,6 +116,8 @@ pub(super) async fn run(
     };
     // A peer that has gone meanwhile is found so by the first read.
     let peer = socket.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
+    let address = socket.peer_addr().map(|peer| format!("/{peer}")).unwrap_or_default();
+    let origin = ClientOrigin { address, client_version: String::new() };
     let client =
         Client { connection: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed), peer, version: String::new() };
     let limits = &service.limits;
@@ -135,6 +142,8 @@ pub(super) async fn run(
         service,
         local,
         client,
+        kind: ClientKind::default(),
+        origin,
         greeted: false,
         outbox: outbox.clone(),
         answers,

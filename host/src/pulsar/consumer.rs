@@ -34,6 +34,8 @@ pub(super) struct Consuming {
     pub(super) consumer: Consumer,
     pub(super) topic: TopicName,
     pub(super) subscription: String,
+    /// Its client acknowledges everything below this id without showing it: Go's does after a seek.
+    pub(super) discards_below: Option<Position>,
     /// Sends what is delivered; ends when the broker closes the consumer.
     delivering: JoinHandle<()>,
     /// Set once that has ended: nothing is sent for the consumer any more, CLOSE_CONSUMER included.
@@ -71,8 +73,9 @@ impl Connection<'_> {
             Err(refused) => (None, Some(refused)),
         };
         match (consuming, closed) {
-            (Some(consuming), closed) => {
+            (Some(mut consuming), closed) => {
                 if let Some(closed) = closed {
+                    consuming.discards_below = closed.discards_below;
                     closed.close().await;
                 }
                 self.consumers.insert(id, consuming);
@@ -109,10 +112,18 @@ impl Connection<'_> {
         if request.replicate_subscription_state() {
             return Err(Refused::replication());
         }
+        if request.key_shared_meta.as_ref().is_some_and(KeySharedMeta::entry_bucket_dispatch) {
+            let text = "entry-bucket dispatch is not supported: subscribe without entryBucketDispatch";
+            return Err(Refused::new(ServerError::NotAllowedError, text));
+        }
         if !self.has_room() {
             return Err(too_many(self.service.limits.handles_per_connection));
         }
         let name = TopicName::new(&request.topic)?;
+        let durable = request.durable();
+        let is_reader = !durable && kind == SubscriptionType::Exclusive && request.start_message_id.is_some();
+        let metadata = frames::properties(request.metadata.clone());
+        let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
         let priority = request.priority_level();
         let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
         // See `Successor`: who says nothing and comes back has not asked for a new topic.
@@ -132,7 +143,6 @@ impl Connection<'_> {
             Some(before) if !before.consumes(&topic) => Start::Earliest,
             _ => start(&request),
         };
-        let durable = request.durable();
         let said = frames::properties(request.subscription_properties);
         let options = ConsumerOptions {
             subscription: request.subscription.clone(),
@@ -141,12 +151,15 @@ impl Connection<'_> {
             durable,
             create: true,
             consumer_name: request.consumer_name.unwrap_or_default(),
-            metadata: frames::properties(request.metadata),
+            metadata,
             subscription_properties: said.clone(),
             any_schema,
             priority,
             key_ranges,
             consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
+            partial_batches,
+            is_reader,
+            origin: self.origin.clone(),
             share: self.share.clone(),
         };
         let (consumer, deliveries) = topic.subscribe(options).await?;
@@ -167,6 +180,7 @@ impl Connection<'_> {
             consumer,
             topic: topic.name().clone(),
             subscription: request.subscription,
+            discards_below: None,
             delivering,
             told,
             asked_to_end,
@@ -255,12 +269,13 @@ pub(super) enum Place {
 
 pub(super) fn place(id: &MessageIdData) -> Place {
     // On the wire, earliest is -1:-1 and latest the largest signed number, twice. An entry of -1 lies before
-    // the first one of its ledger.
+    // the first one of its ledger, and so do the other negative ones, which are aliases.
     const LATEST: u64 = i64::MAX as u64;
+    let id = id.first_chunk_message_id.as_deref().unwrap_or(id);
     match (id.ledger_id, id.entry_id) {
         (u64::MAX, _) => Place::Earliest,
         (LATEST, _) => Place::Latest,
-        (ledger, u64::MAX) => Place::At(Position { ledger, entry: 0 }),
+        (ledger, entry) if entry > LATEST => Place::At(Position { ledger, entry: 0 }),
         (ledger, entry) => Place::At(Position { ledger, entry }),
     }
 }

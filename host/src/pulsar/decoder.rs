@@ -17,6 +17,7 @@ use weir_wire::pulsar::entry::{self, Entry, EntryError, Message, OpenEntry};
 pub(crate) struct PulsarEntries {
     /// The most bytes that an entry is unpacked to.
     limit: usize,
+    max_message_size: usize,
 }
 
 /// How much larger than a message may be an entry may become when it is unpacked. Producers bound the
@@ -27,22 +28,28 @@ impl PulsarEntries {
     /// A decoder of entries of at most `max_message_size` bytes as sent. An entry that unpacks to more
     /// than eight times that is one that cannot be read.
     pub(crate) fn new(max_message_size: usize) -> Self {
-        Self { limit: max_message_size.saturating_mul(MOST_UNPACKED) }
+        Self { limit: max_message_size.saturating_mul(MOST_UNPACKED), max_message_size }
+    }
+
+    fn opened(&self, entry: OpenEntry) -> Opened {
+        Opened { entry, payload_error: None, max_message_size: self.max_message_size }
     }
 }
 
 impl EntryDecoder for PulsarEntries {
     fn open(&self, entry: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError> {
-        let opened = Entry::parse(entry)
-            .and_then(|entry| entry.open(self.limit))
-            .map_err(|error| unreadable(&error))?;
-        Ok(Box::new(Opened(opened)))
+        let parse = || Entry::parse(entry).map_err(|error| unreadable(&error));
+        let (entry, payload_error) = match parse()?.open(self.limit).map_err(|error| unreadable(&error)) {
+            Ok(opened) => (opened, None),
+            Err(error) => (parse()?.open_without_payload().ok_or_else(|| error.clone())?, Some(error)),
+        };
+        Ok(Box::new(Opened { payload_error, ..self.opened(entry) }))
     }
 
     /// A batch of several may have many more messages than bytes would tell, and what is packed may be anything.
     fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
         let entry = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_packed())?;
-        Some(Box::new(Opened(entry.open(self.limit).ok()?)))
+        Some(Box::new(self.opened(entry.open(self.limit).ok()?)))
     }
 
     fn open_whole(&self, first: &Bytes, others: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError> {
@@ -50,7 +57,7 @@ impl EntryDecoder for PulsarEntries {
         let opened = others
             .and_then(|others| Entry::parse(first)?.open_with(&others, self.limit))
             .map_err(|error| unreadable(&error))?;
-        Ok(Box::new(Opened(opened)))
+        Ok(Box::new(self.opened(opened)))
     }
 
     fn publish_time(&self, entry: &Bytes) -> Result<u64, DecodeError> {
@@ -106,23 +113,40 @@ pub(super) fn unreadable(error: &EntryError) -> DecodeError {
     DecodeError(text)
 }
 
-struct Opened(OpenEntry);
+struct Opened {
+    entry: OpenEntry,
+    payload_error: Option<DecodeError>,
+    max_message_size: usize,
+}
+
+impl Opened {
+    /// Refuses a reduced batch that clients could not receive: it may be compressed less well than its producer's.
+    fn deliverable(&self, reduced: Result<Bytes, EntryError>) -> Result<Bytes, DecodeError> {
+        let reduced = reduced.map_err(|error| unreadable(&error))?;
+        let limit = self.max_message_size.max(self.entry.entry().stored_bytes());
+        if reduced.len() > limit {
+            let size = reduced.len();
+            return Err(DecodeError(format!("the filtered batch has {size} bytes, the limit is {limit}")));
+        }
+        Ok(reduced)
+    }
+}
 
 impl OpenedEntry for Opened {
     fn len(&self) -> usize {
-        self.0.len()
+        self.entry.len()
     }
 
     fn unpacked_bytes(&self) -> usize {
-        self.0.unpacked_bytes()
+        self.entry.unpacked_bytes()
     }
 
     fn is_batch(&self) -> bool {
-        self.0.is_batch()
+        self.entry.is_batch()
     }
 
     fn view<'a>(&'a self, topic: &'a TopicName, view: &mut Messages<'a>) {
-        let entry = &self.0;
+        let entry = &self.entry;
         let messages = || entry.messages();
         let Some(any) = messages().next() else { return };
         let first = view.append(messages().len());
@@ -150,7 +174,15 @@ impl OpenedEntry for Opened {
     }
 
     fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {
-        self.0.keep(keep).map_err(|error| unreadable(&error))
+        self.deliverable(self.entry.keep(keep))
+    }
+
+    fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
+        self.deliverable(self.entry.mask(keep, padding))
+    }
+
+    fn payload_error(&self) -> Option<&DecodeError> {
+        self.payload_error.as_ref()
     }
 }
 

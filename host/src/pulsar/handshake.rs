@@ -4,6 +4,7 @@ use tracing::{debug, info};
 use weir_wire::pulsar::PROTOCOL_VERSION;
 use weir_wire::pulsar::command::{CommandConnect, CommandConnected, FeatureFlags};
 
+use super::client_kind::ClientKind;
 use super::connection::{Connection, Ended};
 use super::frames;
 
@@ -22,6 +23,8 @@ impl Connection<'_> {
         let protocol = request.protocol_version.unwrap_or(0).min(PROTOCOL_VERSION);
         let client: String = request.client_version.chars().take(MAX_SHOWN).collect();
         info!(client, protocol, "connected");
+        self.kind = ClientKind::of(&request);
+        self.origin.client_version.clone_from(&client);
         self.client.version = client;
         if let Some(broker) = request.proxy_to_broker_url {
             // There is one broker, and the client has reached it.

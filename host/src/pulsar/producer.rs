@@ -184,6 +184,7 @@ impl Connection<'_> {
         let options = ProducerOptions {
             name: request.producer_name.filter(|name| !name.is_empty()),
             metadata: frames::properties(request.metadata),
+            origin: self.origin.clone(),
             access,
             epoch: request.topic_epoch,
         };

@@ -1,13 +1,15 @@
 //! SEEK, GET_LAST_MESSAGE_ID and CONSUMER_STATS: where a subscription is, and moving it.
 
-use weir_broker::{Ends, Last, SeekTo};
-use weir_wire::pulsar::ServerError;
+use bytes::Bytes;
+use weir_broker::{Ends, Last, MessagePlace, SeekTo};
 use weir_wire::pulsar::command::{
     CommandConsumerStats, CommandConsumerStatsResponse, CommandGetLastMessageId,
     CommandGetLastMessageIdResponse, CommandSeek, MessageIdData,
 };
 use weir_wire::pulsar::entry::Entry;
+use weir_wire::pulsar::{ServerError, ack_set};
 
+use super::client_kind::ClientKind;
 use super::connection::{Connection, Ended};
 use super::consumer::{Place, place};
 use super::errors::Refused;
@@ -33,12 +35,18 @@ impl Connection<'_> {
 
     /// What is given back resolves when the client has been told of the end of its consumer.
     async fn seek_to(&mut self, request: &CommandSeek) -> Result<impl Future<Output = ()> + use<>, Refused> {
-        let consuming = self.consumers.get(&request.consumer_id).ok_or_else(Refused::no_consumer)?;
+        let consuming = self.consumers.get_mut(&request.consumer_id).ok_or_else(Refused::no_consumer)?;
         let to = match (&request.message_id, request.message_publish_time) {
             (Some(id), _) => match place(id) {
                 Place::Earliest => SeekTo::Earliest,
                 Place::Latest => SeekTo::Latest,
-                Place::At(position) => SeekTo::Position(position),
+                // Java names the messages from its target on in an `ack_set`; others skip by themselves.
+                Place::At(position) => match ack_set::first_unacked(&id.ack_set) {
+                    Some(index) if position.entry == id.entry_id => {
+                        SeekTo::Message(MessagePlace { position, index })
+                    }
+                    _ => SeekTo::Position(position),
+                },
             },
             (None, Some(time)) => SeekTo::PublishTime(time),
             (None, None) => {
@@ -47,6 +55,10 @@ impl Connection<'_> {
             }
         };
         consuming.consumer.seek(to).await?;
+        if let (ClientKind::Go(_), Some(id)) = (self.kind, &request.message_id) {
+            consuming.discards_below =
+                if let Place::At(position) = place(id) { Some(position) } else { None };
+        }
         Ok(consuming.told())
     }
 
@@ -83,8 +95,7 @@ impl Connection<'_> {
             let mark_delete = mark_delete.map(|at| passed.map_or(at, |passed| passed.min(at)));
             let mark_delete = mark_delete.map(|at| id(at.ledger, at.entry, -1));
             let last = last.map(|Last { position, messages, entry }| {
-                // What is stored was read once before, when it was taken.
-                let is_batch = Entry::parse(&entry).is_ok_and(|entry| entry.messages_in_batch().is_some());
+                let is_batch = last_batch_index(&entry).is_some();
                 let index = if is_batch { i32::try_from(messages).unwrap_or(i32::MAX) - 1 } else { -1 };
                 id(position.ledger, position.entry, index)
             });
@@ -132,7 +143,18 @@ impl Connection<'_> {
         if let Some(consumer) = subscription.consumers.iter().find(of_name) {
             answer.available_permits = Some(u64::try_from(consumer.available_permits).unwrap_or(0));
             answer.unacked_messages = Some(consumer.unacked_messages);
+            answer.address = Some(consumer.origin.address.clone());
+            answer.connected_since = Some(consumer.connected_since.clone());
         }
         Ok(())
     }
+}
+
+/// The index of the last message of a stored entry; `None` if it is not a batch.
+pub(crate) fn last_batch_index(entry: &Bytes) -> Option<u32> {
+    // What is stored was read once before, when it was taken.
+    Entry::parse(entry)
+        .ok()
+        .filter(|entry| entry.messages_in_batch().is_some())
+        .map(|entry| entry.messages() - 1)
 }

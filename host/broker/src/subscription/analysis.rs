@@ -8,11 +8,14 @@ use serde::Serialize;
 use weir_filter::{Field, Pinned, Worker};
 use weir_store::{Position, StoredEntry};
 
-use super::cursor::{Snapshot, next};
-use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use super::cursor::next;
+use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES, has_key};
+use super::ends::LetThrough;
 use super::joining::Rest;
-use super::judging::{For, judge, pass};
-use super::window::{Indexes, Judged, Task, Want};
+use super::judging::{For, judge};
+use super::parcel::{Extent, Parcel};
+use super::snapshot::Snapshot;
+use super::window::{Indexes, Judged, KeyRanges, Task, Want};
 use super::{Subscription, spell};
 use crate::decoder::MessageHash;
 use crate::error::BrokerError;
@@ -105,7 +108,7 @@ impl Subscription {
             let entries = topic.log.lend(topic.id, at, MAX_READ_ENTRIES, MAX_READ_BYTES)?;
             let Some(end) = entries.last().map(|entry| entry.position) else { return Ok(None) };
             at = next(end);
-            for entry in entries.into_iter().filter(|entry| !known.is_done(entry.position)) {
+            for entry in entries.into_iter().filter(|entry| known.unacknowledged(entry.position).is_some()) {
                 left -= 1;
                 if left == 0 {
                     return Ok(Some(entry));
@@ -114,7 +117,7 @@ impl Subscription {
         }
     }
 
-    /// The last entry up to `end` of which the filters let something through, now or later, and how many of its messages: judged from the
+    /// The last entry up to `end` of which the filters let something through, now or later, and where that ends: judged from the
     /// end backwards, for nobody. Blocks on the disk and on filters.
     ///
     /// # Errors
@@ -123,11 +126,14 @@ impl Subscription {
         &self,
         worker: &mut Worker,
         end: Position,
-    ) -> Result<Option<(Position, u32)>, BrokerError> {
+    ) -> Result<LetThrough, BrokerError> {
         /// So many entries are judged before those that lie before them.
         const STEP: u64 = 256;
         let chain = self.chain().map(|chain| chain.pin());
-        let chain = chain.ok_or_else(|| BrokerError::NotAllowed("no filter judges any more".to_owned()))?;
+        let keys = self.window.lock().only_keys();
+        if chain.is_none() && keys.is_none() {
+            return Err(BrokerError::NotAllowed("no filter judges any more".to_owned()));
+        }
         let mut looked_at = 0;
         let ledgers = self.topic.log.ledgers(self.topic.id)?;
         for ledger in ledgers.into_iter().rev().filter(|ledger| ledger.ledger <= end.ledger) {
@@ -143,7 +149,8 @@ impl Subscription {
                 if looked_at > MAX_ENTRIES {
                     return Err(BrokerError::TooSlow("the last message lies too far behind".to_owned()));
                 }
-                let found = self.last_let_through_of(worker, &chain, at(first)..at(up_to))?;
+                let found =
+                    self.last_let_through_of(worker, chain.as_ref(), keys.as_ref(), at(first)..at(up_to))?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -157,20 +164,24 @@ impl Subscription {
     fn last_let_through_of(
         &self,
         worker: &mut Worker,
-        chain: &Pinned,
+        chain: Option<&Pinned>,
+        keys: Option<&KeyRanges>,
         range: Range<Position>,
-    ) -> Result<Option<(Position, u32)>, BrokerError> {
+    ) -> Result<LetThrough, BrokerError> {
         let (mut at, mut found) = (range.start, None);
         while at < range.end {
             let entries = self.read(at, MAX_READ_ENTRIES, MAX_READ_BYTES)?;
             let Some(last) = entries.last() else { break };
             at = next(last.position);
-            let of_it = entries.into_iter().filter(|entry| entry.position < range.end);
+            let decoder = &self.topic.engine.decoder;
+            let is_wanted =
+                |entry: &StoredEntry| keys.is_none_or(|keys| has_key(keys, decoder.key(&entry.bytes)));
+            let of_it = entries.into_iter().filter(|entry| entry.position < range.end && is_wanted(entry));
             let tasks = of_it.map(|entry| Task::for_people(entry, Indexes::All, Rest::None)).collect();
             for judged in judged_by(worker, chain, &self.whose(), tasks)? {
-                let waiting = u32::try_from(judged.waits.len()).ok().filter(|waiting| *waiting > 0);
-                let messages = judged.parcel.map(|parcel| parcel.messages).or(waiting);
-                found = found.max(messages.map(|messages| (judged.position, messages)));
+                let waiting = || Extent::of(judged.waits.iter().map(|(index, _)| *index));
+                let extent = judged.parcel.as_ref().map_or_else(waiting, Parcel::extent);
+                found = found.max((!extent.is_empty()).then_some((judged.part.position, extent)));
             }
         }
         Ok(found)
@@ -202,9 +213,9 @@ impl Subscription {
             for entry in entries {
                 let position = entry.position;
                 at = next(position);
-                if Some(position) > last || known.is_done(position) {
+                let Some(of_it) = known.unacknowledged(position).filter(|_| Some(position) <= last) else {
                     continue;
-                }
+                };
                 let piece = decoder.head(&entry.bytes).piece.filter(|_| chain.is_some());
                 seen.push((position, piece));
                 let rest = match piece {
@@ -216,18 +227,14 @@ impl Subscription {
                     _ => Rest::None,
                 };
                 joined += rest.bytes();
-                let of_it = known.rest(position).map_or(Indexes::All, Indexes::These);
                 tasks.push(Task::for_people(entry, of_it, rest));
                 if joined > MAX_READ_BYTES {
                     break;
                 }
             }
-            let judged = match &chain {
-                None => pass(tasks),
-                Some(chain) => judged_by(worker, chain, &whose, tasks)?,
-            };
+            let judged = judged_by(worker, chain.as_ref(), &whose, tasks)?;
             let judged: HashMap<Position, Fate> =
-                judged.iter().map(|judged| (judged.position(), Fate::of(judged))).collect();
+                judged.iter().map(|judged| (judged.part.position, Fate::of(judged))).collect();
             for (position, piece) in seen {
                 let first = piece.and_then(|piece| said.get(&piece.message).copied().flatten());
                 let Some(fate) = judged.get(&position).copied().or(first) else { continue };
@@ -251,11 +258,11 @@ impl Subscription {
 /// When the filters cannot be called: why.
 fn judged_by(
     worker: &mut Worker,
-    chain: &Pinned,
+    chain: Option<&Pinned>,
     whose: &Whose,
     tasks: Vec<Task>,
 ) -> Result<Vec<Judged>, BrokerError> {
-    let batch = judge(worker, For::People, Some(chain), whose, tasks);
+    let batch = judge(worker, For::People, chain, whose, tasks);
     match batch.paused {
         Some(paused) => Err(BrokerError::NotAllowed(format!("nothing can be judged: {}", paused.reason))),
         None => Ok(batch.judged),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use weir_filter::{Failure, FilterVersion};
 use weir_store::{MessagePlace, Position, Row, RowChanges};
 
+use super::cursor::Target;
 use super::window::Wait;
 
 /// So many rows wait to be written, at most, of some 300 bytes each and never more than 2.5 KiB: while the disk
@@ -190,14 +191,9 @@ impl Aside {
         rows.into_iter().collect()
     }
 
-    /// The cursor was moved to `mark_delete`: what lies behind that is open again, and set aside no more.
+    /// The cursor was moved to `target`: what lies from there on is open again, and set aside no more.
     /// `on_disk` are the rows that the disk has.
-    pub(crate) fn seek(
-        &mut self,
-        mark_delete: Option<Position>,
-        on_disk: BTreeSet<MessagePlace>,
-        version: u64,
-    ) {
+    pub(crate) fn seek(&mut self, target: &Target, on_disk: BTreeSet<MessagePlace>, version: u64) {
         let mut all = on_disk;
         for (place, (_, row)) in &self.changes {
             match row {
@@ -205,7 +201,7 @@ impl Aside {
                 None => all.remove(place),
             };
         }
-        let reopened = |place: &MessagePlace| Some(place.position) > mark_delete;
+        let reopened = |place: &MessagePlace| !target.skips(*place);
         self.rows = all.iter().filter(|place| !reopened(place)).count();
         for place in all.into_iter().filter(reopened) {
             self.changes.insert(place, (version, None));

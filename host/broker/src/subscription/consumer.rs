@@ -7,7 +7,9 @@ use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use weir_store::Position;
 
-use super::judging::mask;
+use super::parcel::PartialBatches;
+use super::part::Part;
+use super::window::Indexes;
 use super::{Ends, SeekTo, Subscription, cursor, window};
 use crate::budget::Held;
 use crate::error::BrokerError;
@@ -16,7 +18,7 @@ use crate::topic::{End, Topic};
 /// An entry on its way to a consumer.
 #[derive(Debug)]
 pub struct Delivery {
-    /// Where it lies; what the client acknowledges.
+    /// The id that the client acknowledges: where the entry lies, or an [alias](crate::is_alias).
     pub position: Position,
     /// How often its consumer asked for it to be delivered again.
     pub redelivery_count: u32,
@@ -24,17 +26,16 @@ pub struct Delivery {
     /// would come out of order: a cumulative acknowledgement of that would cover messages that it has thrown away.
     /// `None` where consumers share. Source: Pulsar `CommandMessage.consumer_epoch`.
     pub consumer_epoch: Option<u64>,
-    /// The producer's bytes; or, if part of its batch is rejected, waiting or acknowledged, the batch
-    /// rewritten to the other messages.
+    /// The producer's bytes; or, if a filter has removed messages, the batch [masked or rewritten](PartialBatches).
     pub entry: Bytes,
-    /// How many messages the client shows: what it costs in permits. Those that it has acknowledged cost none, as with
-    /// Pulsar: Java's client gives back none for them. (C++'s does, and so gets somewhat more ahead.)
+    /// How many messages the client shows.
     pub messages: u32,
-    /// The messages of `entry` that are left, by their places in it, if its client has acknowledged others: it acknowledges
-    /// by index, and is told so (`ack_set`).
+    /// The indexes of those messages, if `entry` has others, too (`ack_set`).
     pub left: Option<Arc<[u32]>>,
-    /// The batch is still to be cut to those: never so for a client.
-    pub(super) is_to_cut: bool,
+    pub(super) part: Part,
+    /// The messages that the client's batch indexes count.
+    pub(super) counted: Indexes,
+    pub(super) permits: u32,
     /// What it takes of its connection's share: to be dropped when the bytes are written.
     pub held: Held,
 }
@@ -56,8 +57,7 @@ pub struct Ack {
     pub position: Position,
     /// The batch indexes that are still to be acknowledged; `None`: the whole entry is.
     pub unacked: Option<Vec<u32>>,
-    /// How many messages the client says the batch has, if it says so: an acknowledgement of indexes
-    /// that belongs to an earlier delivery of another shape is left aside then.
+    /// How many messages the client says the batch has, if it says so: that tells a masked batch from a rewritten one.
     pub batch_size: Option<u32>,
 }
 
@@ -69,6 +69,7 @@ pub struct Consumer {
     pub(super) subscription: Arc<Subscription>,
     pub(super) id: u64,
     pub(super) name: String,
+    pub(super) batches: PartialBatches,
 }
 
 /// The other half of a [`Consumer`]: the entries for it.
@@ -96,27 +97,11 @@ impl Deliveries {
                 Ok(Some(delivery)) => {
                     // There is room in the queue again.
                     self.subscription.wake.notify_one();
-                    return Some(self.cut(delivery));
+                    return Some(delivery);
                 }
                 Ok(None) => self.wake.notified().await,
             }
         }
-    }
-
-    /// Cuts a batch to what is left of it, if that is still to be done.
-    fn cut(&self, mut delivery: Delivery) -> Delivery {
-        let Some(left) = delivery.left.take_if(|_| delivery.is_to_cut) else { return delivery };
-        let decoder = &self.subscription.topic.engine.decoder;
-        let kept = decoder.open(&delivery.entry).and_then(|opened| opened.keep(&mask(opened.len(), &left)));
-        match kept {
-            Ok(entry) => delivery.entry = entry,
-            Err(error) => {
-                tracing::debug!(position = ?delivery.position, %error, "a batch is not cut, and some of it comes twice");
-                self.subscription.window.lock().lose_numbering(delivery.position);
-            }
-        }
-        delivery.is_to_cut = false;
-        delivery
     }
 
     /// Whether there are no more because the topic was deleted. Waits for the end of that, if it is under way.
@@ -198,8 +183,13 @@ impl Consumer {
     /// # Errors
     /// When the store cannot read or write, or the subscription has ended; nothing has changed then.
     pub async fn seek(&self, to: SeekTo) -> Result<(), BrokerError> {
-        let mark_delete = self.topic.core().find(to).await?;
-        self.subscription.seek(mark_delete).await
+        let is_rewritten = self.batches == PartialBatches::Rewritten && self.subscription.chain().is_some();
+        let to = match to {
+            // Its client skips by index itself, in the batch that it is sent: that must not begin later than before.
+            SeekTo::Message(place) if is_rewritten => SeekTo::Position(place.position),
+            other => other,
+        };
+        self.subscription.seek(to).await
     }
 
     /// The topic's ends; `None` while it has no entry. Where filters judge, what they reject is not there; what is withheld
@@ -208,7 +198,7 @@ impl Consumer {
     /// # Errors
     /// When the store cannot read.
     pub fn ends(&self) -> impl Future<Output = Result<Option<Ends>, BrokerError>> + Send + use<> {
-        Arc::clone(&self.subscription).ends()
+        Arc::clone(&self.subscription).ends(self.batches)
     }
 
     /// Everything up to here is acknowledged or rejected; `None` before the first entry.

@@ -1,6 +1,6 @@
-//! The cursor's lasting part: what it knew when it was loaded, and writing it down.
+//! The cursor's lasting part: writing it down, and moving it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -35,99 +35,21 @@ pub(crate) fn before(position: Position) -> Option<Position> {
     }
 }
 
-/// What a loaded cursor says of entries that have not been read since.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshot {
-    done: Vec<(Position, Position)>,
-    partly: BTreeMap<Position, Arc<[u32]>>,
+/// Where a seek puts a cursor.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub mark_delete: Option<Position>,
+    /// The next entry and its messages from the seek's index on, if the seek ends within a batch.
+    pub within: Option<(Position, Vec<u32>)>,
 }
 
-impl Snapshot {
-    pub(crate) fn of(cursor: CursorState) -> Self {
-        let partly = cursor.partly.into_iter().map(|(position, rest)| (position, rest.into()));
-        Self { done: cursor.done, partly: partly.collect() }
-    }
-
-    pub(crate) fn is_done(&self, position: Position) -> bool {
-        let runs = self.done.partition_point(|(_, up_to)| *up_to < position);
-        self.done.get(runs).is_some_and(|(after, _)| *after < position)
-    }
-
-    /// Whether one message is.
-    pub(crate) fn is_message_done(&self, place: MessagePlace) -> bool {
-        match self.partly.get(&place.position) {
-            Some(rest) => rest.binary_search(&place.index).is_err(),
-            None => self.is_done(place.position),
-        }
-    }
-
-    /// These messages, ascending, are not done any more; with each, how many its entry holds.
-    pub(crate) fn reopen(&mut self, messages: &[(MessagePlace, u32)]) {
-        for (place, of) in messages {
-            let position = place.position;
-            if let Some(rest) = self.partly.get_mut(&position) {
-                let mut all = rest.to_vec();
-                if let Err(at) = all.binary_search(&place.index) {
-                    all.insert(at, place.index);
-                    *rest = all.into();
-                }
-            } else if self.is_done(position) && *of > 1 {
-                self.partly.insert(position, Arc::new([place.index]));
-            }
-        }
-        // Each run is cut where a message of it is not done: once over all of them, however many there are.
-        let mut opened = messages.iter().map(|(place, _)| place.position).peekable();
-        let mut done = Vec::with_capacity(self.done.len() + messages.len());
-        for (after, up_to) in std::mem::take(&mut self.done) {
-            let mut from = after;
-            while let Some(position) = opened.next_if(|position| *position <= up_to) {
-                if position <= from {
-                    continue;
-                }
-                if let Some(end) = before(position).filter(|end| *end > from) {
-                    done.push((from, end));
-                }
-                from = position;
-            }
-            if from < up_to {
-                done.push((from, up_to));
-            }
-        }
-        self.done = done;
-    }
-
-    /// The messages of a batch that are still to be acknowledged, if some are.
-    pub(crate) fn rest(&self, position: Position) -> Option<Arc<[u32]>> {
-        self.partly.get(&position).cloned()
-    }
-
-    pub(crate) fn done(&self) -> &[(Position, Position)] {
-        &self.done
-    }
-
-    /// The batches of which a part is done, with how many messages are left of each.
-    pub(crate) fn partly(&self) -> impl Iterator<Item = (Position, u64)> {
-        self.partly.iter().map(|(position, rest)| (*position, rest.len() as u64))
-    }
-
-    /// What was read is known better elsewhere.
-    pub(crate) fn forget_up_to(&mut self, frontier: Position) {
-        let runs = self.done.partition_point(|(_, up_to)| *up_to <= frontier);
-        self.done.drain(..runs);
-        if self.partly.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
-            self.partly = self.partly.split_off(&next(frontier));
-        }
-    }
-
-    /// Adds what lies behind the frontier.
-    pub(crate) fn append_to(&self, cursor: &mut CursorState, frontier: Option<Position>) {
-        for (after, up_to) in &self.done {
-            if Some(*up_to) > frontier {
-                cursor.done.push((frontier.map_or(*after, |frontier| frontier.max(*after)), *up_to));
-            }
-        }
-        let partly = self.partly.iter().filter(|(position, _)| Some(**position) > frontier);
-        cursor.partly.extend(partly.map(|(position, rest)| (*position, rest.to_vec())));
+impl Target {
+    /// Whether a message lies before the target.
+    pub(crate) fn skips(&self, place: MessagePlace) -> bool {
+        let is_skipped_within = |(position, rest): &(Position, Vec<u32>)| {
+            *position == place.position && !rest.contains(&place.index)
+        };
+        Some(place.position) <= self.mark_delete || self.within.as_ref().is_some_and(is_skipped_within)
     }
 }
 
@@ -203,11 +125,15 @@ async fn write(subscription: &Arc<Subscription>) -> (u64, Result<(), BrokerError
     let write = move || {
         let deleted = writing.deleted.lock();
         // Not before: a seek that is written meanwhile would be written over with what was before it.
-        let (version, cursor, rows) = {
+        let (version, needed, cursor, rows) = {
             let window = writing.window.lock();
-            (window.version(), window.cursor(), window.unwritten_rows())
+            (window.version(), window.needed(), window.cursor(), window.unwritten_rows())
         };
-        let done = if *deleted { Ok(()) } else { writing.put(&cursor, &rows) };
+        let mut done = if *deleted { Ok(()) } else { writing.put(&cursor, &rows) };
+        if done.is_ok() && needed > writing.written.borrow().version {
+            // Losing an acknowledgement causes a duplicate; losing what decides its meaning could lose a message.
+            done = writing.topic.engine.records.sync().map_err(BrokerError::from);
+        }
         if done.is_ok() {
             writing.window.lock().written(version);
         }
@@ -223,25 +149,22 @@ async fn write(subscription: &Arc<Subscription>) -> (u64, Result<(), BrokerError
 ///
 /// # Errors
 /// When it cannot be written, or the subscription has ended.
-pub(crate) async fn move_to(
-    subscription: Arc<Subscription>,
-    mark_delete: Option<Position>,
-) -> Result<(), BrokerError> {
+pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> Result<(), BrokerError> {
     let work = move || {
         let deleted = subscription.deleted.lock();
         if *deleted || subscription.stop.is_cancelled() {
             return Err(subscription.ended());
         }
         let mut on_disk = subscription.row_places()?;
-        let (version, mut rows, filtered) = {
+        let (version, mut rows, mut cursor) = {
             let window = subscription.window.lock();
-            (window.version(), window.unwritten_rows(), window.filtered())
+            (window.version(), window.unwritten_rows(), window.cursor_at(target.mark_delete))
         };
         // What comes again by itself is not set aside any more. Rows of it that the disk has are taken away
         // afterwards: until then the cursor is what counts.
-        rows.retain(|place, row| row.is_none() || Some(place.position) <= mark_delete);
-        let filtered = filtered.map(|filtered| Filtered { cumulative: None, ..filtered });
-        let cursor = CursorState { mark_delete, filtered, ..CursorState::default() };
+        rows.retain(|place, row| row.is_none() || target.skips(*place));
+        cursor.filtered = cursor.filtered.map(|filtered| Filtered { cumulative: None, ..filtered });
+        cursor.partly.extend(target.within.clone());
         let done = subscription.put(&cursor, &rows);
         if done.is_ok() {
             subscription.topic.engine.steps.at(Step::SeekWritten);
@@ -257,7 +180,7 @@ pub(crate) async fn move_to(
                             None => on_disk.remove(&place),
                         };
                     }
-                    window.seek(mark_delete, on_disk);
+                    window.seek(&target, on_disk);
                 }
                 // A write that failed may be found later all the same.
                 Err(_) => window.rewrite(),
@@ -328,65 +251,5 @@ pub(crate) async fn written(subscription: Arc<Subscription>, version: u64) -> Re
         Some((at, error)) if *at >= version => Err(error.clone()),
         // It ended: deleted, or drained before this acknowledgement came.
         _ => Err(subscription.ended()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const ENTRIES: u64 = 24;
-
-    fn at(entry: u64) -> Position {
-        Position { ledger: 1, entry }
-    }
-
-    /// How many messages an entry holds.
-    fn messages(entry: u64) -> u32 {
-        if entry.is_multiple_of(3) { 3 } else { 1 }
-    }
-
-    /// The cursor that knows these messages as done.
-    fn cursor(done: &BTreeMap<(u64, u32), bool>) -> CursorState {
-        let mut cursor = CursorState { mark_delete: None, ..CursorState::default() };
-        for entry in 0..ENTRIES {
-            let rest: Vec<u32> = (0..messages(entry)).filter(|index| !done[&(entry, *index)]).collect();
-            match (rest.len(), cursor.done.last_mut()) {
-                (0, Some((_, up_to))) if Some(*up_to) == before(at(entry)) => *up_to = at(entry),
-                (0, _) => {
-                    let after = before(at(entry)).unwrap_or(at(0));
-                    cursor.done.push((after, at(entry)));
-                }
-                (left, _) if left < messages(entry) as usize => cursor.partly.push((at(entry), rest)),
-                _ => {}
-            }
-        }
-        cursor
-    }
-
-    proptest! {
-        #[test]
-        fn what_is_reopened_is_not_done_and_all_else_is_as_before(
-            done in prop::collection::vec(any::<bool>(), 3 * ENTRIES as usize),
-            reopened in prop::collection::btree_set((0..ENTRIES, 0_u32..3), 0..20),
-        ) {
-            let all = (0..ENTRIES).flat_map(|entry| (0..messages(entry)).map(move |index| (entry, index)));
-            let mut done: BTreeMap<(u64, u32), bool> = all.zip(done).collect();
-            let mut snapshot = Snapshot::of(cursor(&done));
-            let reopened: Vec<(u64, u32)> =
-                reopened.into_iter().filter(|(entry, index)| *index < messages(*entry)).collect();
-            let place = |(entry, index)| MessagePlace { position: at(entry), index };
-            let told: Vec<_> = reopened.iter().map(|one| (place(*one), messages(one.0))).collect();
-            snapshot.reopen(&told);
-            done.extend(reopened.into_iter().map(|one| (one, false)));
-            for (one, done) in done {
-                prop_assert_eq!(snapshot.is_message_done(place(one)), done, "{:?} of {:?}", one, snapshot);
-            }
-            prop_assert!(snapshot.done.is_sorted() && snapshot.done.iter().all(|(after, up_to)| after < up_to));
-        }
     }
 }

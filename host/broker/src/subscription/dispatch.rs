@@ -16,8 +16,9 @@ use weir_store::{Position, StoreError, StoredEntry, detach};
 use super::ahead::{Ahead, Found, cost_of};
 use super::holding::Abandoned;
 use super::judging::{Batch, For};
+use super::part::Part;
 use super::seat::millis;
-use super::window::{Judged, KeyHash, Task, Wait, Want, Work};
+use super::window::{Judged, KeyHash, KeyRanges, Task, Wait, Want, Work};
 use super::{Rest, Rests, Subscription, SubscriptionType, cursor, holding, judging};
 use crate::budget::{Held, Turns};
 use crate::decoder::{EntryDecoder, Head, OpenedEntry, Piece};
@@ -238,7 +239,7 @@ async fn wait(
 /// What is read of the heads of entries, where consumers share them or filters judge.
 #[derive(Default)]
 struct Heads {
-    /// For those who share by key.
+    /// For those who share by key, and readers of some keys.
     keys: BTreeMap<Position, KeyHash>,
     /// For how long an entry is not to be delivered yet.
     early: BTreeMap<Position, Duration>,
@@ -251,13 +252,13 @@ struct Heads {
 impl Heads {
     fn of(
         entries: &[StoredEntry],
-        kind: Option<SubscriptionType>,
+        (kind, needs_keys): (Option<SubscriptionType>, bool),
         is_judged: bool,
         decoder: &dyn EntryDecoder,
     ) -> Self {
         let mut heads = Self::default();
         let is_shared = kind.is_some_and(SubscriptionType::is_shared);
-        if !is_shared && !is_judged {
+        if !is_shared && !is_judged && !needs_keys {
             return heads;
         }
         let now = millis(SystemTime::now());
@@ -268,7 +269,7 @@ impl Heads {
                 heads.early.insert(*position, Duration::from_millis(delay));
             }
             heads.pieces.extend(piece.map(|piece| (*position, piece)));
-            if kind == Some(SubscriptionType::KeyShared) {
+            if needs_keys {
                 heads.keys.insert(*position, decoder.key(bytes));
             }
         }
@@ -304,10 +305,14 @@ async fn round(
         subscription.window.lock().note_filters();
     }
     under_way.scan.read(cursor::before_sending(subscription)).await?;
-    let kind = subscription.window.lock().kind;
+    let (sharing, only_keys) = {
+        let window = subscription.window.lock();
+        let only_keys = window.only_keys();
+        ((window.kind, window.shares_by_key() || only_keys.is_some()), only_keys)
+    };
     let newest = *subscription.topic.last.borrow();
-    let (entries, chain, Heads { keys, early, pieces, rests }) =
-        match under_way.scan.read(read(subscription, (from, max_entries), known, chain, kind)).await? {
+    let (mut entries, chain, Heads { keys, early, pieces, rests }) =
+        match under_way.scan.read(read(subscription, (from, max_entries), known, chain, sharing)).await? {
             Read::Entries(entries, chain, heads) => {
                 (entries, chain.map(|chain| chain.without(under_way.abandoned.filter())), heads)
             }
@@ -325,17 +330,25 @@ async fn round(
     let read_to = entries.last().map(|entry| entry.position).filter(|_| !replay);
     let reads = |such: fn(&Field) -> bool| chain.as_ref().is_some_and(|chain| chain.reads().iter().any(such));
     let each_time = reads(Field::is_of_offer);
-    let (mut tasks, positions, known) = {
+    let (mut tasks, parts, known) = {
         let mut window = subscription.window.lock();
         if window.epoch() != epoch {
             return Ok(());
         }
+        let is_unwanted = |entry: &StoredEntry| {
+            let key = keys.get(&entry.position);
+            only_keys.as_ref().zip(key).is_some_and(|(ranges, key)| !has_key(ranges, *key))
+        };
+        // Like entries that are done, these become no task.
+        entries.retain(|entry| replay || !is_unwanted(entry));
         window.note_keys(keys);
         window.note_pieces(pieces);
         let now = Instant::now();
-        let mut tasks =
-            if replay { window.plan_replay(entries, from, now, each_time) } else { window.plan_new(entries) };
-        let positions: Vec<Position> = tasks.iter().map(|task| task.entry.position).collect();
+        let mut tasks = match replay {
+            true => window.plan_replay(&entries, from, now, (chain.is_some(), each_time)),
+            false => window.plan_new(entries, chain.is_some()),
+        };
+        let parts: Vec<Part> = tasks.iter().map(|task| task.part).collect();
         let mut known = if chain.is_some() {
             window.follow(&mut tasks, now, reads(|field| *field == Field::Payload))
         } else {
@@ -344,7 +357,7 @@ async fn round(
         if reads(Field::is_of_consumer) {
             known.extend(window.offer(&mut tasks, held.share()));
         }
-        (tasks, positions, known)
+        (tasks, parts, known)
     };
     under_way.judged_by = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
     under_way.sharers = chain.is_some().then(|| subscription.topic.sharers.clone());
@@ -401,12 +414,12 @@ async fn round(
             Some(Ok(batch)) => batch,
             None => {
                 let mut window = subscription.window.lock();
-                window.give_back(positions);
+                window.give_back(parts);
                 window.unpause();
                 return Ok(());
             }
             Some(Err(panicked)) => {
-                subscription.window.lock().give_back(positions);
+                subscription.window.lock().give_back(parts);
                 return Err(BrokerError::Closing(panicked.to_string()));
             }
         }
@@ -416,10 +429,10 @@ async fn round(
     let offers = std::mem::take(&mut batch.offers);
     // Before anybody has what was accepted: who asks then why another one did not come finds it.
     subscription.decided(std::mem::take(&mut batch.pages));
-    take_up(subscription, epoch, batch, &positions, read_to, &mut held);
+    take_up(subscription, epoch, batch, &parts, read_to, &mut held);
     offers.into_iter().for_each(|offer| offer.make(subscription.whose()));
     under_way.scan.end_turn();
-    // A filter may have kept something back for the first time.
+    // A batch may have been split, or rewritten for the first time.
     cursor::before_sending(subscription).await.inspect_err(|_| subscription.window.lock().put_down())
 }
 
@@ -489,28 +502,24 @@ fn take_up(
     subscription: &Subscription,
     epoch: u64,
     batch: Batch,
-    positions: &[Position],
+    parts: &[Part],
     read_to: Option<Position>,
     held: &mut Held,
 ) {
     let Batch { mut judged, tally, paused, .. } = batch;
-    let read_to = read_to.filter(|_| paused.is_none() && judged.len() == positions.len());
-    judged.sort_unstable_by_key(Judged::position);
+    let read_to = read_to.filter(|_| paused.is_none() && judged.len() == parts.len());
+    judged.sort_unstable_by_key(|judged| judged.part);
     let mut window = subscription.window.lock();
     // Of new entries, what lies behind one that was not judged is read again: the frontier has no holes.
-    if judged.len() < positions.len() {
-        let known: Vec<Position> = judged.iter().map(Judged::position).collect();
-        let missing = positions.iter().find(|position| known.binary_search(position).is_err());
-        if let Some(missing) = missing
-            && read_to.is_none()
-        {
-            let missing = *missing;
-            judged.retain(|judged| judged.position() < missing || window.is_open(judged.position()));
+    if judged.len() < parts.len() {
+        let is_judged = |part: &Part| judged.binary_search_by_key(part, |judged| judged.part).is_ok();
+        if let Some(missing) = parts.iter().find(|part| !is_judged(part)) {
+            judged.retain(|judged| judged.part < *missing || window.is_open(judged.part));
         }
     }
     let version = window.version();
     window.apply(epoch, judged, read_to, &tally, held, Instant::now());
-    window.give_back(positions.iter().copied());
+    window.give_back(parts.iter().copied());
     if paused.is_none() {
         window.unpause();
     }
@@ -540,7 +549,7 @@ async fn read(
     (from, max_entries): (Position, usize),
     known: Vec<StoredEntry>,
     chain: Option<Arc<Chain>>,
-    kind: Option<SubscriptionType>,
+    sharing @ (kind, _): (Option<SubscriptionType>, bool),
 ) -> Result<Read, BrokerError> {
     let subscription = Arc::clone(subscription);
     let read = move || {
@@ -575,7 +584,7 @@ async fn read(
         if fit > 0 && entries.is_empty() {
             return Ok(Read::Unfinished(rests.pause));
         }
-        let mut heads = Heads::of(&entries, kind, chain.is_some(), &*subscription.topic.engine.decoder);
+        let mut heads = Heads::of(&entries, sharing, chain.is_some(), &*subscription.topic.engine.decoder);
         heads.rests = rests;
         if subscription.inbox().is_some() {
             // Nothing is kept for later there.
@@ -584,4 +593,9 @@ async fn read(
         Ok(Read::Entries(entries, chain, heads))
     };
     tokio::task::spawn_blocking(read).await.map_err(|_panicked| BrokerError::lost("reading"))?
+}
+
+/// Whether a key lies in one of the ranges.
+pub(super) fn has_key(ranges: &KeyRanges, key: KeyHash) -> bool {
+    ranges.iter().any(|range| range.contains(&key))
 }

@@ -7,19 +7,23 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use weir_store::Position;
 
+use super::parcel::{Extent, PartialBatches};
 use super::{Ends, Subscription};
 use crate::error::BrokerError;
 
 /// So long dispatch is waited for, and as long again a search from the end. A client gives up after 30 seconds.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The last entry of which something is let through, with how many of its messages; `None` if there is no such entry.
-type LetThrough = Option<(Position, u32)>;
+/// The last entry of which something is let through, and where that ends; `None` if there is no such entry.
+pub(super) type LetThrough = Option<(Position, Extent)>;
 
 impl Subscription {
     /// See [`Consumer::ends`](super::Consumer::ends).
-    pub(super) async fn ends(self: Arc<Self>) -> Result<Option<Ends>, BrokerError> {
-        let (topic, has_filters) = (&self.topic, self.chain().is_some());
+    pub(super) async fn ends(self: Arc<Self>, batches: PartialBatches) -> Result<Option<Ends>, BrokerError> {
+        let has_key_ranges = self.window.lock().only_keys().is_some();
+        let (topic, has_filters) = (&self.topic, has_key_ranges || self.chain().is_some());
+        let ends_with =
+            |last: LetThrough| topic.ends_with(last.map(|(at, extent)| (at, extent.seen_as(batches))));
         if !has_filters && !self.window.lock().is_filtered() {
             return topic.ends().await;
         }
@@ -31,20 +35,20 @@ impl Subscription {
         };
         if let Some(last) = last.filter(|_| frontier < last) {
             return match self.search_back_from(last).await {
-                Some(found) => topic.ends_with(found.max(seen.filter(|(_, messages)| *messages > 0))).await,
+                Some(found) => ends_with(found.max(seen.filter(|(_, extent)| !extent.is_empty()))).await,
                 // Its consumer has something to read, and asks again behind that.
-                None if has_settled && has_filters => topic.ends_with(seen).await,
+                None if has_settled && has_filters => ends_with(seen).await,
                 None => topic.ends().await,
             };
         }
         // It began behind that one, and has accepted none.
-        if let Some((end, 0)) = seen
+        if let Some((end, _)) = seen.filter(|(_, extent)| extent.is_empty())
             && let Some(found) = self.search_back_from(end).await
         {
             self.window.lock().learn_last(end, found);
-            return topic.ends_with(found).await;
+            return ends_with(found).await;
         }
-        topic.ends_with(seen).await
+        ends_with(seen).await
     }
 
     /// Waits until dispatch would tell no more of what lies up to `last`; false if that takes too long.

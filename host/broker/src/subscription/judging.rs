@@ -1,6 +1,6 @@
 //! The hop: what is done with a batch of entries on a judging thread.
 //!
-//! Entries are opened, viewed, judged together, and those that are accepted in part are rewritten. Nothing
+//! Entries are opened, viewed, judged together, and those that are accepted in part are masked or rewritten. Nothing
 //! here knows cursors or consumers.
 //!
 //! Subscriptions take turns on the judging threads: a hop of one whose filters are slow ends after a moment. What it did
@@ -14,15 +14,16 @@ use weir_filter::{
     Courtesy, Failure, Judgement, Messages, OnFailure, Outcome, PauseReason, Paused, Pinned, TopicName,
     Worker,
 };
-use weir_store::{Position, StoredEntry, detach};
+use weir_store::{StoredEntry, detach};
 
 use super::aside::Cause;
 use super::joining::Rest;
 use super::naming;
-use super::window::{Indexes, Judged, Offered, Parcel, Task, Wait, Want};
+use super::parcel::Parcel;
+use super::window::{Indexes, Judged, Offered, Task, Wait, Want};
 use crate::budget::cost;
 use crate::decisions::{OutcomeKind, Page};
-use crate::decoder::{DecodeError, EntryDecoder};
+use crate::decoder::DecodeError;
 use crate::opened::{Opened, are_of_one_run};
 use crate::stats::FilterStats;
 use crate::topic::Core;
@@ -56,7 +57,7 @@ pub(crate) struct Batch {
 
 struct Begun {
     task: Task,
-    part: Part,
+    part: Selection,
     said: Said,
 }
 
@@ -97,12 +98,11 @@ pub(crate) fn judge(
     whose: &Whose,
     mut tasks: Vec<Task>,
 ) -> Batch {
-    let decoder = &*whose.topic.engine.decoder;
     let mut batch = Batch::of(Vec::with_capacity(tasks.len()));
     let (began, courtesy) = (Instant::now(), Courtesy::default());
     // As many as there may be, if each has one message. Without a chain there are none.
     let capacity = chain.map_or(0, |_| tasks.len().min(JUDGE_MESSAGES));
-    let mut chunk: Vec<(Task, Part)> = Vec::with_capacity(capacity);
+    let mut chunk: Vec<(Task, Selection)> = Vec::with_capacity(capacity);
     if let Some(chain) = chain {
         find_runs(&whose.topic, chain, &mut tasks, &courtesy);
     }
@@ -111,18 +111,20 @@ pub(crate) fn judge(
         let opened = task.opened.take();
         let is_within_run = opened.as_ref().is_some_and(Opened::is_viewed_later);
         match (&task.want, chain) {
-            (Want::Judge(indexes), Some(chain)) => match Part::open(&whose.topic, &task, opened, indexes) {
-                Ok(part) => {
-                    rows += part.opened.len();
-                    bytes += part.opened.unpacked_bytes();
-                    courtesy.did(cost(part.opened.unpacked_bytes()));
-                    chunk.push((task, part));
+            (Want::Judge(indexes), Some(chain)) => {
+                match Selection::open(&whose.topic, chain, &task, opened, indexes) {
+                    Ok(part) => {
+                        rows += part.opened.len();
+                        bytes += part.opened.unpacked_bytes();
+                        courtesy.did(cost(part.opened.unpacked_bytes()));
+                        chunk.push((task, part));
+                    }
+                    // Order does not matter between entries: each says what has become of itself.
+                    Err(error) => batch.failed(task, chain, &error),
                 }
-                // Order does not matter between entries: each says what has become of itself.
-                Err(error) => batch.failed(task, chain, &error),
-            },
+            }
             (Want::Judge(indexes) | Want::Deliver(indexes), _) => {
-                let parcel = cut(decoder, &task.entry, indexes, task.shape.as_ref());
+                let parcel = unevaluated(&whose.topic, &task, indexes);
                 batch.judged.push(Judged::new(task, Some(parcel), Vec::new()));
             }
         }
@@ -169,6 +171,9 @@ pub(crate) fn hear_witness(
     offered: &Offered,
 ) {
     let Ok(opened) = whose.topic.open(entry) else { return };
+    if opened.check_reads(chain.reads()).is_err() {
+        return;
+    }
     let mut messages = chain.view();
     opened.view(&whose.topic.name, &mut messages);
     whose.offer(0..opened.len(), offered, &mut messages);
@@ -178,13 +183,8 @@ pub(crate) fn hear_witness(
 /// Everything is accepted and nothing is to be cut: no thread is needed for that.
 pub(crate) fn pass(tasks: Vec<Task>) -> Vec<Judged> {
     let whole = |task: Task| {
-        let parcel = Parcel {
-            bytes: task.entry.bytes.clone(),
-            messages: task.entry.messages,
-            shape: Indexes::All,
-            accepted: Indexes::All,
-            is_uncut: false,
-        };
+        let (Want::Judge(indexes) | Want::Deliver(indexes)) = &task.want;
+        let parcel = Parcel::stored(task.entry.bytes.clone(), task.entry.messages, indexes.clone());
         Judged::new(task, Some(parcel), Vec::new())
     };
     tasks.into_iter().map(whole).collect()
@@ -203,25 +203,21 @@ pub(crate) fn set_aside(task: Task, cause: &Cause) -> Judged {
 
 /// Whether [`pass`] will do.
 pub(crate) fn is_whole(task: &Task) -> bool {
-    matches!(&task.want, Want::Judge(Indexes::All) | Want::Deliver(Indexes::All))
+    let (Want::Judge(indexes) | Want::Deliver(indexes)) = &task.want;
+    !Parcel::needs_opening(&task.entry, indexes, task.forms)
 }
 
 impl Judged {
     fn new(task: Task, parcel: Option<Parcel>, waits: Vec<(u32, Wait)>) -> Self {
-        let StoredEntry { position, messages, .. } = task.entry;
+        let messages = task.entry.messages;
         let only_for = task.offered.to.map(|(id, _)| id);
-        let Task { previous, want, .. } = task;
-        Self { position, previous, messages, want, parcel, waits, is_early: false, only_for }
+        let Task { part, previous, want, .. } = task;
+        Self { part, previous, messages, want, parcel, waits, is_early: false, only_for }
     }
 
     /// Whether nothing is to be kept of it.
     pub(crate) fn is_rejected(&self) -> bool {
         self.parcel.is_none() && self.waits.is_empty()
-    }
-
-    /// Where it lies.
-    pub(crate) fn position(&self) -> Position {
-        self.position
     }
 }
 
@@ -241,14 +237,16 @@ pub(crate) fn wait(task: Task, wait: &Wait) -> Judged {
 }
 
 /// An entry cut to the messages that are asked for.
-struct Part {
+struct Selection {
     opened: Opened,
     /// What is left of it, if that is not all.
     cut: Option<Bytes>,
     shape: Indexes,
+    /// The stored entry, if `opened` is only a cut of it.
+    whole: Option<Opened>,
 }
 
-impl Part {
+impl Selection {
     /// What was opened, if `entry` is what it is a part of: to be kept, where that was lent.
     fn bytes(&self, entry: &StoredEntry) -> Bytes {
         self.cut.clone().unwrap_or_else(|| kept(&entry.bytes))
@@ -263,6 +261,7 @@ impl Part {
 
     fn open(
         topic: &Core,
+        chain: &Pinned,
         task: &Task,
         opened: Option<Opened>,
         wanted: &Indexes,
@@ -273,24 +272,18 @@ impl Part {
             (Rest::None, None) => topic.open(&task.entry)?,
             (rest, _) => Opened::Own(rest.open(decoder, &task.entry.bytes)?),
         };
-        Self::cut(decoder, opened, wanted)
-    }
-
-    fn cut(decoder: &dyn EntryDecoder, opened: Opened, wanted: &Indexes) -> Result<Self, DecodeError> {
-        let Indexes::These(these) = wanted else {
-            return Ok(Self { opened, cut: None, shape: Indexes::All });
+        opened.check_reads(chain.reads())?;
+        let keep = matches!(wanted, Indexes::These(_)).then(|| wanted.flags(opened.len()));
+        let Some(keep) = keep.filter(|keep| opened.is_batch() && keep.contains(&false)) else {
+            return Ok(Self { opened, cut: None, shape: Indexes::All, whole: None });
         };
-        let keep = mask(opened.len(), these);
-        if !opened.is_batch() || keep.iter().all(|kept| *kept) {
-            return Ok(Self { opened, cut: None, shape: Indexes::All });
-        }
         if !keep.contains(&true) {
-            return Err(DecodeError(format!("it has {} messages, none of {these:?}", opened.len())));
+            return Err(DecodeError(format!("it has {} messages, none of {wanted:?}", opened.len())));
         }
         let bytes = opened.keep(&keep)?;
-        let opened = Opened::Own(decoder.open(&bytes)?);
-        let these = these.iter().copied().filter(|index| (*index as usize) < keep.len());
-        Ok(Self { opened, cut: Some(bytes), shape: Indexes::These(these.collect()) })
+        let shape = wanted.iter(task.entry.messages).filter(|index| (*index as usize) < keep.len()).collect();
+        let (whole, opened) = (Some(opened), Opened::Own(decoder.open(&bytes)?));
+        Ok(Self { opened, cut: Some(bytes), shape: Indexes::These(shape), whole })
     }
 }
 
@@ -301,45 +294,16 @@ pub(crate) fn kept(lent: &Bytes) -> Bytes {
     bytes
 }
 
-/// `true` for each of these.
-pub(super) fn mask(length: usize, these: &[u32]) -> Vec<bool> {
-    let mut keep = vec![false; length];
-    for index in these {
-        if let Some(kept) = keep.get_mut(*index as usize) {
-            *kept = true;
-        }
-    }
-    keep
-}
-
-/// Messages that were judged before, or need not be, in a shape that holds them. An entry that cannot be cut goes whole:
+/// The parcel of messages that were judged before, or need not be. An entry that cannot be reduced goes whole:
 /// some of its messages come twice then, where otherwise some would be lost.
-fn cut(
-    decoder: &dyn EntryDecoder,
-    entry: &StoredEntry,
-    accepted: &Indexes,
-    shape: Option<&Indexes>,
-) -> Parcel {
-    let shape = shape.unwrap_or(accepted);
-    let opened = decoder.open(&entry.bytes);
-    let part = opened.and_then(|opened| Part::cut(decoder, Opened::Own(opened), shape));
-    let whole = part.map(|part| Parcel {
-        messages: count(part.opened.len()),
-        bytes: part.bytes(entry),
-        shape: part.shape,
-        accepted: accepted.clone(),
-        is_uncut: false,
-    });
-    match (accepted, whole) {
-        (Indexes::These(_), Ok(parcel)) => parcel,
-        (_, whole) => Parcel {
-            bytes: kept(&entry.bytes),
-            messages: entry.messages,
-            shape: Indexes::All,
-            accepted: accepted.clone(),
-            is_uncut: whole.is_err(),
-        },
+fn unevaluated(topic: &Core, task: &Task, accepted: &Indexes) -> Parcel {
+    let entry = &task.entry;
+    if is_whole(task) {
+        return Parcel::stored(kept(&entry.bytes), entry.messages, accepted.clone());
     }
+    let reduced =
+        topic.open(entry).and_then(|opened| Parcel::of(entry, &opened, accepted.clone(), task.forms));
+    reduced.unwrap_or_else(|_unreadable| Parcel::whole(kept(&entry.bytes), entry.messages, accepted.clone()))
 }
 
 /// The longest failure that statistics keep, in bytes.
@@ -396,7 +360,7 @@ impl Batch {
         whom: For,
         chain: &Pinned,
         whose: &Whose,
-        mut chunk: Vec<(Task, Part)>,
+        mut chunk: Vec<(Task, Selection)>,
         mut said: Said,
     ) -> bool {
         let first = said.outcomes.len();
@@ -445,7 +409,7 @@ impl Batch {
         &mut self,
         chain: &Pinned,
         topic: &TopicName,
-        chunk: Vec<(Task, Part)>,
+        chunk: Vec<(Task, Selection)>,
         mut said: Said,
     ) -> bool {
         let mut page = Page::new(chain.versions());
@@ -477,7 +441,14 @@ impl Batch {
         is_through
     }
 
-    fn judged_entry(&mut self, mut task: Task, part: &Part, outcomes: &[Outcome], by: &[u8], chain: &Pinned) {
+    fn judged_entry(
+        &mut self,
+        mut task: Task,
+        part: &Selection,
+        outcomes: &[Outcome],
+        by: &[u8],
+        chain: &Pinned,
+    ) {
         let length = part.opened.len();
         if part.shape == Indexes::All {
             // What the entry really holds, whatever its producer said.
@@ -508,28 +479,20 @@ impl Batch {
             };
             waits.extend(part.shape.original(count(nth)).map(|index| (index, wait)));
         }
-        let parcel = match kept {
+        let accepted = match kept {
             0 => None,
-            all if all == length => Some(Parcel {
-                bytes: part.bytes(&task.entry),
-                messages: count(length),
-                shape: part.shape.clone(),
-                accepted: part.shape.clone(),
-                is_uncut: false,
-            }),
+            all if all == length => Some(part.shape.clone()),
             _ => {
-                let is_kept = |(nth, outcome)| is_accepted(outcome) && !is_behind(nth);
-                let keep: Vec<bool> = outcomes.iter().enumerate().map(is_kept).collect();
-                let originals = (0..count(length)).filter(|nth| keep[*nth as usize]);
-                let shape = Indexes::These(originals.filter_map(|nth| part.shape.original(nth)).collect());
-                match part.opened.keep(&keep) {
-                    Ok(bytes) => {
-                        let (messages, accepted) = (count(kept), shape.clone());
-                        Some(Parcel { bytes, messages, shape, accepted, is_uncut: false })
-                    }
-                    Err(error) => return self.failed(task, chain, &error),
-                }
+                let kept =
+                    (0..).zip(outcomes).filter(|(nth, outcome)| is_accepted(outcome) && !is_behind(*nth));
+                Some(Indexes::These(kept.filter_map(|(nth, _)| part.shape.original(count(nth))).collect()))
             }
+        };
+        let whole = part.whole.as_ref().unwrap_or(&part.opened);
+        let parcel = match accepted.map(|these| Parcel::of(&task.entry, whole, these, task.forms)).transpose()
+        {
+            Ok(parcel) => parcel,
+            Err(error) => return self.failed(task, chain, &error),
         };
         self.judged.push(Judged::new(task, parcel, waits));
     }
@@ -558,13 +521,7 @@ impl Batch {
         let judged = match chain.on_failure() {
             OnFailure::Deliver => {
                 self.tally.broke_delivered += n;
-                let parcel = Parcel {
-                    bytes: kept(&task.entry.bytes),
-                    messages: task.entry.messages,
-                    shape: Indexes::All,
-                    accepted: wanted,
-                    is_uncut: true,
-                };
+                let parcel = Parcel::whole(kept(&task.entry.bytes), task.entry.messages, wanted);
                 Judged::new(task, Some(parcel), Vec::new())
             }
             // Discarding is for a message that breaks the filter when it is judged alone. This entry was not

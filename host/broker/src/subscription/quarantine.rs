@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 use weir_store::{MessagePlace, Position, Row, StoreError};
 
 use super::{Subscription, cursor};
@@ -76,9 +75,7 @@ impl Subscription {
     /// Lets messages back in: they are judged again, by what is in force. Blocks on the disk; gives back how
     /// many they are, and the cursor's version that has them.
     pub(crate) fn release(&self, which: &WhichQuarantined) -> Result<(u64, u64), BrokerError> {
-        self.change_rows(which, |subscription, messages| {
-            subscription.window.lock().release(messages, Instant::now());
-        })
+        self.change_rows(which, |subscription, messages| subscription.window.lock().release(messages))
     }
 
     /// Acknowledges messages for good. Otherwise as [`release`](Self::release).

@@ -7,11 +7,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Notify, watch};
 use weir_store::Position;
 
-use super::window::{KeyRanges, NameHash};
+use super::parcel::PartialBatches;
+use super::part::Part;
+use super::window::KeyRanges;
 use super::{ConsumerOptions, Delivery};
 use crate::budget::Share;
 use crate::pace::{Outgoing, OutgoingRates};
-use crate::stats::ConsumerStats;
+use crate::stats::{ClientOrigin, ConsumerStats};
 
 /// Deliveries that wait for a consumer's connection: a client may give any number of permits and then not
 /// read, so permits alone bound nothing.
@@ -31,18 +33,31 @@ pub(crate) struct Who {
     pub metadata: BTreeMap<String, String>,
 }
 
+/// What a client's consumer has received, over all its connections.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Received {
+    /// Identifies that consumer: the number of its first seat.
+    pub by: u64,
+    /// The highest id, in the order of clients.
+    pub highest: Option<Position>,
+}
+
 pub(crate) struct Seat {
     pub who: Arc<Who>,
-    pub name: NameHash,
-    /// It acknowledges single messages of batches, so that it knows which of them are acknowledged.
-    pub is_by_index: bool,
+    pub origin: ClientOrigin,
+    pub batches: PartialBatches,
+    /// See [`ConsumerOptions::is_reader`].
+    pub is_reader: bool,
+    pub received: Received,
+    /// When it last gave permits.
+    pub last_flow: Option<SystemTime>,
     /// See [`Delivery::consumer_epoch`].
     pub epoch: Option<u64>,
     pub since: SystemTime,
     pub any_schema: bool,
-    /// The lower, the better; on failover subscriptions.
+    /// The lower, the better; on failover and shared subscriptions.
     pub priority: i32,
-    /// The keys that it names for itself, on key-shared ones.
+    /// The keys that it names for itself, on key-shared ones and as a reader.
     pub ranges: Option<KeyRanges>,
     /// Whether it is the one that gets everything; `None` where there is none.
     pub active: watch::Sender<Option<bool>>,
@@ -54,8 +69,8 @@ pub(crate) struct Seat {
     pub has_asked: bool,
     pub queue: VecDeque<Delivery>,
     queued_bytes: usize,
-    /// Entries in the queue or sent, and not acknowledged.
-    pub out: BTreeSet<Position>,
+    /// Parts in the queue or sent, and not acknowledged.
+    pub out: BTreeSet<Part>,
     /// Messages in them that are not acknowledged.
     pub unacked: u64,
     pub outgoing: Outgoing,
@@ -66,8 +81,11 @@ pub(crate) struct Seat {
 impl Seat {
     pub(crate) fn new(options: ConsumerOptions, wake: Arc<Notify>) -> Self {
         Self {
-            name: NameHash::of(&options.consumer_name),
-            is_by_index: false,
+            origin: options.origin,
+            batches: options.partial_batches,
+            is_reader: options.is_reader,
+            received: Received::default(),
+            last_flow: None,
             who: Arc::new(Who { name: options.consumer_name, metadata: options.metadata }),
             epoch: options.consumer_epoch,
             since: SystemTime::now(),
@@ -101,9 +119,9 @@ impl Seat {
     }
 
     pub(crate) fn push(&mut self, delivery: Delivery) {
-        self.permits -= i64::from(delivery.messages);
+        self.permits -= i64::from(delivery.permits);
         self.queued_bytes += delivery.entry.len();
-        self.out.insert(delivery.position);
+        self.out.insert(delivery.part);
         self.queue.push_back(delivery);
         self.wake.notify_one();
     }
@@ -115,15 +133,15 @@ impl Seat {
         Some(delivery)
     }
 
-    /// An entry is out at this consumer no more: `left` of its messages were not acknowledged. One that
+    /// A part is out at this consumer no more: `left` of its messages were not acknowledged. One that
     /// was only queued gives its permits back.
-    pub(crate) fn release(&mut self, position: Position, left: u64, queued: bool) {
-        self.out.remove(&position);
+    pub(crate) fn release(&mut self, part: Part, left: u64, queued: bool) {
+        self.out.remove(&part);
         self.unacked = self.unacked.saturating_sub(left);
-        if queued && let Some(at) = self.queue.iter().position(|delivery| delivery.position == position) {
+        if queued && let Some(at) = self.queue.iter().position(|delivery| delivery.part == part) {
             let delivery = self.queue.remove(at).expect("it was just found");
             self.queued_bytes -= delivery.entry.len();
-            self.permits += i64::from(delivery.messages);
+            self.permits += i64::from(delivery.permits);
         }
     }
 
@@ -141,6 +159,8 @@ impl Seat {
             bytes_out_counter: self.outgoing.bytes,
             connected_since: moment(self.since),
             metadata: self.who.metadata.clone(),
+            origin: self.origin.clone(),
+            last_consumed_flow_timestamp: self.last_flow.map_or(0, millis),
         }
     }
 }

@@ -10,6 +10,7 @@ use weir_filter::ClassName;
 use weir_store::{MessagePlace, Position, Row, StoredEntry};
 
 use super::Subscription;
+use super::part::is_alias;
 use super::seat::millis;
 use super::window::{Began, Whereabouts};
 use crate::decisions::{Book, Decision, OutcomeKind};
@@ -222,6 +223,10 @@ impl Topic {
 impl Subscription {
     /// Blocks on the disk.
     fn why(&self, position: Position, index: Option<u32>) -> Result<Why, BrokerError> {
+        let (position, index) = match is_alias(position) {
+            true => self.behind_alias(position, index).map(|place| (place.position, Some(place.index)))?,
+            false => (position, index),
+        };
         let entry = self.stored(position)?;
         let messages = entry.as_ref().map_or(1, |entry| entry.messages);
         let index = self.index_in(position, entry.as_ref(), index)?;
@@ -229,7 +234,7 @@ impl Subscription {
         let row = self.set_aside(place)?;
         let (whereabouts, around) = {
             let window = self.looked_at();
-            (window.whereabouts(place, messages, Instant::now()), window.surroundings())
+            (window.whereabouts(place, Instant::now()), window.surroundings())
         };
         let book = self.book();
         let decisions = book.map_or_else(Vec::new, |book| book.find(place, DECISIONS));
@@ -275,6 +280,19 @@ impl Subscription {
         let filters = chain.iter().flat_map(|chain| &chain.binding().filters);
         let filters = filters.map(|filter| filter.class.clone()).collect();
         Ok(Why { place, messages, state, entry, decisions, filters, remembered_since })
+    }
+
+    /// The stored message that a consumer received under an alias.
+    fn behind_alias(&self, alias: Position, index: Option<u32>) -> Result<MessagePlace, BrokerError> {
+        self.window.lock().resolve(alias, index.unwrap_or(0)).ok_or_else(|| {
+            BrokerError::MessageNotFound(format!(
+                "{}:{} is a temporary id, which subscription {} cannot map to one unacknowledged message; \
+                 use the id that the producer was given",
+                alias.ledger,
+                alias.entry.cast_signed(),
+                self.name
+            ))
+        })
     }
 
     /// The entry there; `None` if it was and is not any more.

@@ -1,25 +1,19 @@
 //! What a subscription knows of the entries between its mark-delete position and the last one it read,
 //! and of the consumers that share them. No I/O, no tasks, no clock: the time is passed in.
 //!
-//! An entry that was read and is not done is *open*, and in one place at a time: ready to be read once
-//! more, busy (being read and judged), prepared (its bytes are here, no consumer can take it), out at a
-//! consumer, or waiting (a filter rescheduled it or broke on it). Entries that are done are forgotten:
-//! each open one remembers which entry lay before it, and that is all the cursor needs.
+//! The unit is the [`Part`]: the messages of an entry that share one message id. Most entries have one part. A part that
+//! was read and is not done is *open*, and in one place at a time: ready to be read once more, busy (being read and
+//! evaluated), prepared (its bytes are here, no consumer can take it), out at a consumer, or waiting (a filter rescheduled
+//! it or failed on it). Parts that are done are forgotten: each open one remembers which entry lay before it, and that is
+//! all the cursor needs.
 //!
-//! The rule for a batch of which a part waits: what is accepted is delivered now, the rest is judged again
-//! when its time has come *and* that first part is acknowledged. So at most one delivery of an entry is
-//! out, what a client says of it has one meaning, nothing is lost and nothing delivered twice.
+//! **One id, one part.** A part is sent only when all its messages are accepted. Those that have to wait move to a new
+//! part with an alias (`aliases`), and the cursor is stored before the accepted ones are sent. A whole-entry
+//! acknowledgement is therefore valid at any time and from any consumer.
 //!
-//! But clients name an entry, not a delivery of it. When the first part was sent more than once (asked for
-//! again, or a consumer came back), a client may acknowledge each copy, and the last of these may come when
-//! the next part is out. So of the next part as many of its acknowledgements are in doubt as it has copies left over:
-//! each of these makes us send it once more instead of forgetting it. (Copies that the process before us sent
-//! are not known, nor is a client that acknowledges one copy twice.)
-//!
-//! `entry` has what is known of one entry. What is done with it is in `reading`, `consumers`, `sharing` (which
+//! `entry` has what is known of one part. What is done with it is in `reading`, `outcomes`, `consumers`, `sharing` (which
 //! consumer gets what; by key: `keys`; messages in several entries: `pieces`; what filters say of one consumer:
-//! `offering`), `acknowledging`, `passing`, `pausing` and
-//! `quarantine`; where it is, for people who ask, in `whereabouts`; who was sent it how often, in `copies`;
+//! `offering`), `acknowledging`, `passing`, `pausing` and `quarantine`; where it is, for people who ask, in `whereabouts`;
 //! what a client means by an index, in `numbering`; what clients have from the process before, in `restarts`.
 //!
 //! Growth: some 300 bytes for each open entry, at most 100,000 (`MAX_OPEN_ENTRIES`), and 4 bytes for each
@@ -27,12 +21,13 @@
 //! any number of rejected entries may lie behind one that is not acknowledged.
 
 mod acknowledging;
+mod aliases;
 mod consumers;
-mod copies;
 mod entry;
 mod keys;
 mod numbering;
 mod offering;
+mod outcomes;
 mod passing;
 mod pausing;
 mod pieces;
@@ -42,25 +37,27 @@ mod restarts;
 mod sharing;
 mod whereabouts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_store::{CursorState, Filtered, MessagePlace, Position};
+use weir_store::{AliasedPart, CursorState, Filtered, MessagePlace, Position};
 
-pub(crate) use self::copies::NameHash;
-pub(crate) use self::entry::{Indexes, Judged, Offered, Parcel, Task, Wait, Want};
-use self::entry::{Open, Place, Prepared, Sent, Waiting};
+use self::entry::{Deferred, Open, Place, Prepared, Waiting};
+pub(crate) use self::entry::{Indexes, Judged, Offered, Task, Wait, Want};
 use self::keys::Keys;
 pub use self::keys::{KeyHash, KeyRanges};
 use self::pausing::Pause;
 use self::pieces::Pieces;
+use self::restarts::Rewrites;
 pub(crate) use self::restarts::SentBefore;
 pub(crate) use self::whereabouts::{Began, Whereabouts};
 use super::SubscriptionType;
 use super::aside::Aside;
-use super::cursor::Snapshot;
-use super::seat::Seat;
+use super::parcel::Extent;
+use super::part::Part;
+use super::seat::{Received, Seat};
+use super::snapshot::Snapshot;
 use crate::figures::SubscriptionFigures;
 use crate::pace::Outgoing;
 use crate::stats::{FilterStats, PausedStats};
@@ -90,6 +87,8 @@ pub(crate) struct Limits {
     pub max_read_entries: usize,
     /// The topic is not persistent: what is sent is done.
     pub is_passing: bool,
+    /// How often the store has been opened; it keeps aliases unique.
+    pub incarnation: u64,
 }
 
 /// See the file's head.
@@ -98,17 +97,22 @@ pub(crate) struct Window {
     limits: Limits,
     /// The last entry that was read.
     frontier: Option<Position>,
-    open: BTreeMap<Position, Open>,
-    ready: BTreeSet<Position>,
-    prepared: BTreeMap<Position, Prepared>,
-    timers: BTreeSet<(Instant, Position)>,
+    open: BTreeMap<Part, Open>,
+    /// The open parts that have an alias, by their ids.
+    aliases: HashMap<Position, Part>,
+    ready: BTreeSet<Part>,
+    prepared: BTreeMap<Part, Prepared>,
+    timers: BTreeSet<(Instant, Part)>,
     /// Messages in the open entries.
     open_messages: u64,
     /// Who acknowledged cumulatively last, by its consumer's name, and up to where. Stock clients pass over what they
     /// are sent after that from before it, also when they have connected anew; so what they acknowledge next says
     /// nothing of that.
     cumulative: Option<(String, Position)>,
+    /// The name of the consumer that last lost its connection, and what it had received.
+    disconnected: Option<(String, Received)>,
     before: SentBefore,
+    rewrites: Rewrites,
     /// Entries that were acknowledged and are not read yet: clients had them from the process before.
     early: BTreeSet<Position>,
     early_up_to: Option<Position>,
@@ -117,6 +121,8 @@ pub(crate) struct Window {
     /// What the cursor knew beyond the frontier when it was loaded.
     resumed: Snapshot,
     pub(super) seats: BTreeMap<u64, Seat>,
+    /// Their priority levels, ascending.
+    levels: Vec<i32>,
     next_seat: u64,
     /// Which partition of its topic this is about.
     partition: Option<u32>,
@@ -125,7 +131,7 @@ pub(crate) struct Window {
     /// Who gets what, on a key-shared one …
     keys: Option<Box<Keys>>,
     /// … and which of the `ready` are to be read for somebody who can take them.
-    wanted: BTreeSet<Position>,
+    wanted: BTreeSet<Part>,
     pieces: Pieces,
     last_served: u64,
     /// Grows with each seek: what was read before one is dropped.
@@ -153,11 +159,9 @@ pub(crate) struct Window {
     filter: FilterStats,
     /// Up to where nothing was ever read here, and why not.
     began: (Option<Position>, Began),
-    /// The last entry of which something may be delivered, and how many messages that are; where the cursor was set, if
+    /// The last entry of which something may be delivered, and where that ends; where the cursor was set, if
     /// nothing since.
-    accepted: Option<(Position, u32)>,
-    /// Deliveries that were sent.
-    deliveries: u64,
+    accepted: Option<(Position, Extent)>,
     /// To all consumers, those that are gone included.
     pub(super) outgoing: Outgoing,
     pub(super) redelivered: u64,
@@ -172,6 +176,8 @@ pub(crate) struct WindowStats {
     pub open_messages: u64,
     pub unacked_messages: u64,
     pub ready: u64,
+    /// Messages whose producer's delay has not passed.
+    pub delayed: u64,
     pub frontier: Option<Position>,
     pub mark_delete: Option<Position>,
     pub runs: u64,
@@ -194,6 +200,7 @@ impl Window {
         let mark_delete = cursor.mark_delete;
         let mut filtered = cursor.filtered.clone();
         let cumulative = filtered.as_mut().and_then(|filtered| filtered.cumulative.take());
+        let rewrites = Rewrites::resume(cursor.rewritten_up_to.min(before.up_to));
         let resumed = Snapshot::of(cursor);
         let is_done =
             |place: &MessagePlace| Some(place.position) <= mark_delete || resumed.is_message_done(*place);
@@ -205,17 +212,21 @@ impl Window {
             limits,
             frontier: mark_delete,
             open: BTreeMap::new(),
+            aliases: HashMap::new(),
             ready: BTreeSet::new(),
             prepared: BTreeMap::new(),
             timers: BTreeSet::new(),
             open_messages: 0,
             cumulative,
+            disconnected: None,
             before,
+            rewrites,
             early: BTreeSet::new(),
             early_up_to: None,
             released: BTreeSet::new(),
             resumed,
             seats: BTreeMap::new(),
+            levels: Vec::new(),
             next_seat: 1,
             partition: None,
             active: None,
@@ -238,8 +249,7 @@ impl Window {
             held: None,
             filter: FilterStats::default(),
             began: (mark_delete, Began::Before),
-            accepted: mark_delete.map(|position| (position, 0)),
-            deliveries: 0,
+            accepted: mark_delete.map(|position| (position, Extent::default())),
             outgoing: Outgoing::default(),
             redelivered: 0,
             expired: 0,
@@ -265,76 +275,85 @@ impl Window {
         self.open.first_key_value().map_or(self.frontier, |(_, open)| open.previous)
     }
 
-    /// What the cursor has to remember. Looks at every open entry.
+    /// What the cursor has to remember. Looks at every open part.
     pub(crate) fn cursor(&self) -> CursorState {
-        let (mark_delete, filtered) = (self.mark_delete(), self.filtered());
-        let mut cursor = CursorState { mark_delete, filtered, ..CursorState::default() };
-        let mut entries = self.open.iter().peekable();
-        while let Some((&position, open)) = entries.next() {
-            let run_end = entries.peek().map_or(self.frontier, |(_, after)| after.previous);
+        let mut cursor = self.cursor_at(self.mark_delete());
+        let mut parts = self.open.iter().peekable();
+        while let Some((&Part { position, alias, .. }, open)) = parts.next() {
+            let run_end = parts.peek().map_or(self.frontier, |(_, after)| after.previous);
             if let Some(end) = run_end.filter(|end| *end > position) {
                 cursor.done.push((position, end));
             }
-            let mut rest: Vec<u32> = match &open.left {
-                Indexes::All => continue,
-                Indexes::These(these) => these.to_vec(),
-            };
-            rest.extend(open.waiting.iter().map(|waiting| waiting.index));
-            rest.sort_unstable();
-            if rest.len() < open.messages as usize {
-                cursor.partly.push((position, rest));
+            let messages = open.messages;
+            match alias.map(u64::from) {
+                Some(alias) => {
+                    cursor.aliased.push(AliasedPart { position, messages, alias, indexes: open.indexes() });
+                }
+                None if open.len() < u64::from(messages) => cursor.partly.push((position, open.indexes())),
+                None => {}
             }
         }
         self.resumed.append_to(&mut cursor, self.frontier);
         cursor
     }
 
-    /// Moves an open entry; whatever its old place kept of it is taken out there.
-    fn put(&mut self, position: Position, place: Place) {
-        self.leave_place(position);
-        let Some(open) = self.open.get_mut(&position) else { return };
+    /// The cursor with nothing acknowledged after `mark_delete`.
+    pub(crate) fn cursor_at(&self, mark_delete: Option<Position>) -> CursorState {
+        let (rewritten_up_to, filtered) = (self.rewrites.to_store(), self.filtered());
+        CursorState { mark_delete, rewritten_up_to, filtered, ..CursorState::default() }
+    }
+
+    /// The open parts of one entry.
+    fn parts_of(&self, position: Position) -> impl Iterator<Item = (Part, &Open)> {
+        self.open.range(Part::of(position)..=Part::last_of(position)).map(|(part, open)| (*part, open))
+    }
+
+    /// Moves an open part; whatever its old place kept of it is taken out there.
+    fn put(&mut self, part: Part, place: Place) {
+        self.leave_place(part);
+        let Some(open) = self.open.get_mut(&part) else { return };
         open.place = place;
         match place {
             Place::Ready => {
-                self.ready.insert(position);
+                self.ready.insert(part);
             }
             Place::Waiting(until) => {
-                self.timers.insert((until, position));
+                self.timers.insert((until, part));
             }
             Place::Busy | Place::Prepared | Place::Out { .. } => {}
         }
         if let Some(keys) = &mut self.keys
             && matches!(place, Place::Ready | Place::Prepared)
         {
-            keys.park(position);
+            keys.park(part);
         }
     }
 
-    fn leave_place(&mut self, position: Position) {
-        let Some(open) = self.open.get(&position) else { return };
+    fn leave_place(&mut self, part: Part) {
+        let Some(open) = self.open.get(&part) else { return };
         if let Some(keys) = &mut self.keys {
             match open.place {
-                Place::Ready | Place::Prepared => keys.unpark(position),
-                Place::Out { .. } => keys.take_back(position),
+                Place::Ready | Place::Prepared => keys.unpark(part),
+                Place::Out { .. } => keys.take_back(part),
                 Place::Busy | Place::Waiting(_) => {}
             }
         }
         match open.place {
             Place::Ready => {
-                self.ready.remove(&position);
-                self.wanted.remove(&position);
+                self.ready.remove(&part);
+                self.wanted.remove(&part);
             }
             Place::Busy => {}
             Place::Prepared => {
-                self.prepared.remove(&position);
+                self.prepared.remove(&part);
             }
             Place::Out { seat, queued } => {
                 if let Some(seat) = self.seats.get_mut(&seat) {
-                    seat.release(position, open.left(), queued);
+                    seat.release(part, open.left(), queued);
                 }
             }
             Place::Waiting(until) => {
-                self.timers.remove(&(until, position));
+                self.timers.remove(&(until, part));
             }
         }
     }
@@ -375,16 +394,21 @@ impl Window {
         filter.withheld_now = self.withheld as u64;
         filter.rescheduled_now = self.rescheduled as u64;
         filter.quarantined_now = self.aside.rows() as u64;
+        let mut entries: Vec<Position> = self.open.keys().map(|part| part.position).collect();
+        entries.dedup();
+        let waiting = self.open.values().flat_map(|open| &open.waiting);
+        let now = Instant::now();
         WindowStats {
-            open_entries: self.open.len() as u64,
-            open_messages: self.open.values().map(|open| open.left() + open.waiting.len() as u64).sum(),
+            open_entries: entries.len() as u64,
+            open_messages: self.open.values().map(Open::len).sum(),
+            delayed: waiting.filter(|waiting| waiting.is_delayed && waiting.until > now).count() as u64,
             unacked_messages: self.seats.values().map(|seat| seat.unacked).sum(),
             ready: self.ready.len() as u64,
             frontier: self.frontier,
             mark_delete: self.mark_delete(),
             runs: self.cursor().done.len() as u64,
             resumed: self.resumed.done().to_vec(),
-            resumed_partly: self.resumed.partly().collect(),
+            resumed_partly: self.resumed.partly(),
             filter,
             paused: self.paused.as_ref().map(|pause| &pause.stats).or(self.held.as_ref()).cloned(),
         }

@@ -107,7 +107,7 @@ async fn a_reader_that_a_seek_has_closed_comes_back_to_where_it_was_set() {
         assert_eq!(texts(&again.next().await.entry), [first], "{to:?}");
         // By a durable consumer it would end as soon as the reader is gone.
         let refused = topic.subscribe(options(SubscriptionType::Shared)).await;
-        assert!(matches!(refused, Err(BrokerError::ConsumerBusy(_))));
+        assert!(matches!(refused, Err(BrokerError::NotAllowed(_))));
         drop(again);
         assert!(topic.subscriptions().is_empty());
     }
@@ -334,23 +334,21 @@ async fn a_batch_acknowledged_in_part_comes_again_without_that_part() {
     let rest = (vec!["b".to_owned(), "d".to_owned()], vec![1, 3]);
     let again = client.next().await;
     assert_eq!((shown(&again), again.messages), (rest.clone(), 2));
-    // Another one may acknowledge all or nothing of what it is sent.
     drop(client);
     let other = ConsumerOptions { consumer_name: "other".to_owned(), ..options(SubscriptionType::Shared) };
     let mut other = Client::with(&topic, other, 100).await;
-    let cut = other.next().await;
-    assert_eq!((texts(&cut.entry), cut.left, cut.messages), (rest.0.clone(), None, 2));
+    let again = other.next().await;
+    assert_eq!((shown(&again), again.entry), (rest.clone(), batch(&["a", "b", "c", "d"])));
     drop((other, topic));
 
     // And over a restart.
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
-    assert_eq!(texts(&client.next().await.entry), rest.0);
-    // It may have had all of it before: which message it means cannot be known, and nothing is lost.
+    assert_eq!(shown(&client.next().await), rest);
     client.ack(positions[0], Some(vec![1])).await;
     client.consumer.redeliver(None);
-    assert_eq!(client.read(1).await, ["b", "d"]);
+    assert_eq!(client.read(1).await, ["b"]);
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
@@ -500,4 +498,24 @@ async fn an_acknowledgement_up_to_the_last_ledger_there_can_be_takes_nothing_tha
     client.consumer.acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
     publish(&topic, [single("later")]).await;
     assert_eq!(client.read(1).await, ["later"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn durable_and_non_durable_subscriptions_do_not_share_a_name() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    let of = |name: &str, durable| ConsumerOptions {
+        subscription: name.to_owned(),
+        durable,
+        ..options(SubscriptionType::Shared)
+    };
+    let _reader = Client::with(&topic, of("r", false), 0).await;
+    for (options, reason) in [
+        (of("s", false), "a durable subscription named s"),
+        (of("r", true), "a non-durable subscription named r"),
+    ] {
+        let error = topic.subscribe(options).await.err().unwrap();
+        assert!(matches!(&error, BrokerError::NotAllowed(text) if text.starts_with(reason)), "{error}");
+    }
 }

@@ -1,7 +1,5 @@
 //! With a filter: what is rejected, put off or breaks it, alone and inside batches.
 
-use std::collections::BTreeSet;
-
 use weir_extension::ClassName;
 use weir_filter::OnFailure;
 use weir_store::Roll;
@@ -39,7 +37,7 @@ async fn acknowledged_indexes_of_a_rewritten_batch_are_mapped_back() {
     // Of [a, b, c], b is still to come.
     client.ack(positions[0], Some(vec![1])).await;
     client.consumer.redeliver(None);
-    assert_eq!(shown(&client.next().await), (vec!["b".to_owned()], vec![1]));
+    assert_eq!(shown(&client.next().await), (vec!["b".to_owned()], vec![0]));
     drop((client, topic));
 
     let rig = rig.restart().await;
@@ -210,14 +208,13 @@ async fn a_late_acknowledgement_of_a_first_part_is_not_taken_for_one_of_the_next
         let mut client = Client::new(&topic, kind, 100).await;
         // The client has the first part twice, and acknowledges one copy.
         client.next().await;
+        assert_eq!(texts(&client.next().await.entry), ["later"]);
         client.consumer.redeliver(None);
         assert_eq!(client.read(1).await, ["a", "b"]);
-        assert_eq!(texts(&client.next().await.entry), ["later"]);
         // Now the other one: the next part is not done.
         client.ack(position, None).await;
         let stats = until(&topic, |stats| stats.msg_backlog == 1).await;
         assert_eq!(stats.backlog_entries, 1);
-        // It may have been meant all the same, so it comes once more; and then it counts.
         assert_eq!(client.read(1).await, ["later"]);
         until(&topic, |stats| stats.msg_backlog == 0 && stats.unacked_messages == 0).await;
     }
@@ -250,7 +247,7 @@ async fn a_cumulative_acknowledgement_spares_a_part_that_was_sent_after_it() {
     let second = client.next().await;
     client.ack(first.position, None).await;
     let part = client.next().await;
-    assert_eq!((part.position, texts(&part.entry)), (first.position, vec!["later".to_owned()]));
+    assert_eq!((is_alias(part.position), texts(&part.entry)), (true, vec!["later".to_owned()]));
     // Of what was read before the part came.
     cumulative(&client, second.position).await;
     let stats = until(&topic, |stats| stats.msg_backlog <= 1).await;
@@ -297,10 +294,11 @@ async fn what_a_filter_kept_back_is_not_acknowledged_with_something_later() {
         client.consumer.acknowledge(AckKind::Cumulative, &ack).await.unwrap();
         client.ack(positions[1], None).await;
         client.consumer.flow(100);
-        let mut come = BTreeSet::new();
-        while !(come.contains("bad0") && come.contains("bad1")) {
-            come.extend(client.read(1).await);
-        }
+        // After a restart it is not known whether the client had "b", or named it for a batch that follows.
+        let expected = &["b", "bad0", "bad1"][usize::from(!restarted)..];
+        let mut come = client.read(expected.len()).await;
+        come.sort();
+        assert_eq!(come, expected);
         until(&topic, |stats| stats.msg_backlog == 0).await;
         drop((client, topic, rig));
     }
@@ -332,7 +330,6 @@ async fn withhold_tries_again_and_never_acknowledges() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("a"), single("bad"), batch(&["b", "sick", "c"]), single("d")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    // The part of the batch that broke it comes once the first part is acknowledged.
     let mut read = client.read(4).await;
     read.sort();
     assert_eq!(read, ["a", "b", "c", "d", "sick"]);
@@ -531,7 +528,7 @@ async fn the_last_message_is_the_last_that_is_let_through() {
     let subscription = topic.subscription("s").unwrap();
     let behind = Position { entry: u64::MAX, ..later[0] };
     let found = weir_filter::Worker::for_people(|worker| subscription.last_let_through(worker, behind));
-    assert_eq!(found.unwrap(), Some((later[0], 1)));
+    assert_eq!(found.unwrap().map(|(position, _)| position), Some(later[0]));
     // What cannot be judged is not taken for rejected.
     rig.broker.put_binding(binding("t", "test.Missing", OnFailure::Withhold)).await.unwrap();
     let found = weir_filter::Worker::for_people(|worker| subscription.last_let_through(worker, behind));

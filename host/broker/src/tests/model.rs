@@ -1,400 +1,380 @@
-//! Any interleaving of publishing, reading, acknowledging, asking again and restarts: an accepted message
-//! that is not acknowledged is never lost, one that is acknowledged or rejected is never delivered, and
-//! none is delivered twice without a reason: it was asked for again, or its client acknowledged an earlier
-//! copy of its entry, and it is not certain which one was meant.
+//! Model test of acknowledgements: any interleaving of publishing, reading, late, repeated and foreign acknowledgements,
+//! consumer replacement, quarantine release, filter changes, unbinding and restarts.
+//!
+//! The clients behave as the stock ones do: they keep one tracker for each delivery, finish a batch with a whole-entry
+//! acknowledgement, and drop what arrives below their last cumulative acknowledgement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use weir_filter::OnFailure;
 
 use super::rig::*;
 use crate::*;
 
+/// What the filter `test.Words` does with a message; to `test.Regions` it is the region of the consumer that it is for.
+const WORDS: &[&str] = &["yes", "yes", "yes", "later", "later", "no", "no", "sick", "bad"];
+
+/// How a client treats batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Habit {
+    /// It acknowledges whole entries only.
+    Default,
+    /// It acknowledges by index, and has not declared that.
+    ByIndex,
+    /// It acknowledges by index and is sent masked batches; its tracker starts with all slots.
+    Declared,
+    /// It is sent masked batches, and its tracker starts from the `ack_set`.
+    Modern,
+}
+
 #[derive(Clone, Debug)]
 enum Step {
-    /// One entry; each message is named after what the filter makes of it.
-    Publish { batched: bool, messages: Vec<&'static str> },
-    /// Whatever comes at once, at most so many entries.
-    Read(usize),
-    /// One of the entries read; of a batch the messages at which the bits are set stay unacknowledged.
-    Acknowledge { which: usize, unacked: u8 },
-    /// One of the copies that were read before everything was asked for again, or the client went; in the same way.
-    AcknowledgeLate { which: usize, unacked: u8 },
-    /// One of the entries read, cumulatively.
-    AcknowledgeUpTo { which: usize },
-    /// Everything again.
-    Redeliver,
-    /// The client goes and comes again.
-    Reconnect,
-    /// The process is killed and started again.
+    Publish {
+        batched: bool,
+        words: Vec<&'static str>,
+    },
+    /// Each consumer reads what comes soon.
+    Read,
+    /// Some consumer acknowledges messages of any delivery that any consumer ever had: those at which the bits are set.
+    Acknowledge {
+        by: usize,
+        delivery: usize,
+        bits: u8,
+    },
+    /// The same of one message, cumulatively.
+    AcknowledgeUpTo {
+        by: usize,
+        delivery: usize,
+        message: usize,
+    },
+    Redeliver(usize),
+    /// A consumer is closed, and a new one takes its place.
+    Replace(usize, Habit),
+    /// A consumer loses its connection, and comes back.
+    Reconnect(usize),
+    Bind(Option<&'static str>),
+    Release,
+    /// The process is killed and started again; the consumers come back.
     Restart,
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let message = prop_oneof![3 => Just("yes"), 2 => Just("no"), 1 => Just("later"), 1 => Just("sick")];
-    let publish = (any::<bool>(), prop::collection::vec(message, 1..6))
-        .prop_map(|(batched, messages)| Step::Publish { batched, messages });
-    let acknowledge = (any::<usize>(), prop_oneof![Just(0), any::<u8>()])
-        .prop_map(|(which, unacked)| Step::Acknowledge { which, unacked });
-    let late = (any::<usize>(), prop_oneof![Just(0), any::<u8>()])
-        .prop_map(|(which, unacked)| Step::AcknowledgeLate { which, unacked });
-    let step = prop_oneof![
-        5 => publish,
-        4 => (1_usize..5).prop_map(Step::Read),
-        6 => acknowledge,
-        2 => late,
-        3 => any::<usize>().prop_map(|which| Step::AcknowledgeUpTo { which }),
-        1 => Just(Step::Redeliver),
-        1 => Just(Step::Reconnect),
-        1 => Just(Step::Restart),
-    ];
-    prop::collection::vec(step, 1..40)
+fn habits() -> impl Strategy<Value = Habit> {
+    prop::sample::select(&[Habit::Default, Habit::ByIndex, Habit::Declared, Habit::Modern][..])
 }
 
-/// A delivery: the texts that its client shows, and where each stands in the batch.
-type Had = (Vec<String>, Vec<u32>);
+fn classes() -> impl Strategy<Value = Option<&'static str>> {
+    prop::sample::select(&[Some("test.Words"), Some("test.Words"), Some("test.Regions"), None][..])
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let words = prop::collection::vec(prop::sample::select(WORDS), 1..6);
+    let step = prop_oneof![
+        3 => (prop::bool::weighted(0.8), words).prop_map(|(batched, words)| Step::Publish { batched, words }),
+        8 => Just(Step::Read),
+        8 => any::<(usize, usize, u8)>().prop_map(|(by, delivery, bits)| Step::Acknowledge { by, delivery, bits }),
+        2 => any::<(usize, usize, usize)>()
+            .prop_map(|(by, delivery, message)| Step::AcknowledgeUpTo { by, delivery, message }),
+        1 => any::<usize>().prop_map(Step::Redeliver),
+        2 => (any::<usize>(), habits()).prop_map(|(which, habit)| Step::Replace(which, habit)),
+        1 => any::<usize>().prop_map(Step::Reconnect),
+        2 => classes().prop_map(Step::Bind),
+        1 => Just(Step::Release),
+        1 => Just(Step::Restart),
+    ];
+    prop::collection::vec(step, 10..50)
+}
+
+/// A delivery as its client holds it.
+struct Handle {
+    id: Position,
+    /// The texts that were shown, by the client's index.
+    shown: BTreeMap<u32, String>,
+    /// The slots that its tracker has as unacknowledged.
+    tracker: BTreeSet<u32>,
+    by_index: bool,
+    /// This process has sent it.
+    is_current: bool,
+}
+
+/// An application's consumer; it outlives its connections.
+struct App {
+    name: String,
+    habit: Habit,
+    client: Option<Client>,
+    /// Its last cumulative acknowledgement, as clients compare ids.
+    acknowledged: Option<(u64, i64)>,
+}
 
 struct World {
     rig: Rig,
     topic: Arc<Topic>,
-    client: Client,
     kind: SubscriptionType,
-    named: usize,
-    /// Published, not rejected by the filter, not acknowledged.
-    owed: BTreeSet<String>,
-    /// Read and not wholly acknowledged.
-    out: BTreeMap<Position, Had>,
-    /// The same, before it was asked for again.
-    earlier: Vec<(Position, Had)>,
-    /// Acknowledged by their places, where the client may have them in others from before: that may say nothing, and then
-    /// they come again, as often as others.
-    unsure: BTreeSet<String>,
-    /// Up to here the process before may have sent entries.
-    sent_before: Option<Position>,
-    /// Entries that were asked for again: an acknowledgement of them may be taken for that of a copy.
-    again: BTreeSet<Position>,
-    /// Of each message that was delivered, how many more times it may be.
-    more: BTreeMap<String, usize>,
-    /// What was acknowledged cumulatively last: no later one covers what is left up to here.
-    up_to: Option<Position>,
-    /// The last delivery of each entry behind that, in the order in which they came.
-    arrived: Vec<(Position, Vec<String>)>,
+    apps: Vec<App>,
+    n_apps: usize,
+    /// The id that the producer was given for each message.
+    published: BTreeMap<String, (Position, u32)>,
+    handles: Vec<Handle>,
+    /// The messages that were last sent under each id.
+    parts: BTreeMap<Position, BTreeSet<String>>,
+    /// Messages that some acknowledgement was allowed to complete.
+    meant: BTreeSet<String>,
+    /// Messages that must not come again.
+    completed: BTreeSet<String>,
+}
+
+fn signed(id: Position) -> (u64, i64) {
+    (id.ledger, id.entry.cast_signed())
 }
 
 impl World {
-    async fn new(kind: SubscriptionType, filtered: bool) -> Self {
-        let rig = Rig::new().await;
-        if filtered {
-            rig.bind("t", OnFailure::Withhold).await;
-        }
+    async fn new(kind: SubscriptionType, class: Option<&str>, habit: Habit) -> Self {
+        let rig = Rig::with(2, 1000).await;
         let topic = rig.topic("t").await;
-        let client = Client::new(&topic, kind, 1_000_000).await;
-        Self {
+        let mut world = Self {
             rig,
             topic,
-            client,
             kind,
-            named: 0,
-            owed: BTreeSet::new(),
-            out: BTreeMap::new(),
-            earlier: Vec::new(),
-            unsure: BTreeSet::new(),
-            sent_before: None,
-            again: BTreeSet::new(),
-            more: BTreeMap::new(),
-            up_to: None,
-            arrived: Vec::new(),
-        }
-    }
-
-    /// What was read is asked for again; its client still has it.
-    fn come_again(&mut self) {
-        let out = std::mem::take(&mut self.out);
-        for (position, (texts, _)) in &out {
-            // Of one that was asked for again before, what was acknowledged may have been taken for another copy's.
-            let doubtful = !self.again.insert(*position);
-            for text in texts.iter().filter(|text| doubtful || self.owed.contains(*text)) {
-                *self.more.entry(text.clone()).or_default() += 1;
-            }
-        }
-        self.earlier.extend(out);
-    }
-
-    async fn publish(&mut self, batched: bool, messages: &[&str], filtered: bool) {
-        let mut names = Vec::new();
-        for message in messages {
-            self.named += 1;
-            names.push(format!("{message}{}", self.named));
-        }
-        self.owed.extend(names.iter().filter(|name| !filtered || !name.starts_with("no")).cloned());
-        let entries = if batched {
-            vec![encode(b'B', 0, &names)]
-        } else {
-            names.iter().map(|name| single(name)).collect()
+            apps: Vec::new(),
+            n_apps: 0,
+            published: BTreeMap::new(),
+            handles: Vec::new(),
+            parts: BTreeMap::new(),
+            meant: BTreeSet::new(),
+            completed: BTreeSet::new(),
         };
-        publish(&self.topic, entries).await;
+        world.bind(class).await;
+        for which in 0..if kind.is_shared() { 2 } else { 1 } {
+            let app = world.new_app(habit);
+            world.apps.push(app);
+            world.connect(which).await;
+        }
+        world
     }
 
-    fn received(&mut self, delivery: &Delivery) {
-        let had = shown(delivery);
-        for text in had.0.iter().filter(|text| !self.unsure.contains(*text)) {
-            match self.more.get_mut(text) {
-                Some(0) => panic!("{text} was delivered once more without a reason"),
-                Some(more) => *more -= 1,
-                None => {
-                    assert!(self.owed.contains(text), "{text} was delivered, and is rejected");
-                    self.more.insert(text.clone(), 0);
-                }
-            }
-        }
-        if Some(delivery.position) > self.up_to {
-            self.arrived.retain(|(position, _)| *position != delivery.position);
-            self.arrived.push((delivery.position, had.0.clone()));
-        }
-        self.out.insert(delivery.position, had);
+    fn new_app(&mut self, habit: Habit) -> App {
+        self.n_apps += 1;
+        App { name: format!("app {}", self.n_apps), habit, client: None, acknowledged: None }
     }
 
-    /// An acknowledgement of an entry that was asked for again may be taken for that of a copy: then what is out,
-    /// or was until now, comes once more.
-    fn may_be_doubted(&mut self, position: Position, acknowledged: &[String]) {
-        if self.again.contains(&position) {
-            let out = self.out.get(&position).into_iter().flat_map(|(texts, _)| texts);
-            let texts: BTreeSet<String> = out.chain(acknowledged).cloned().collect();
-            for text in texts {
-                if let Some(more) = self.more.get_mut(&text) {
-                    *more += 1;
-                }
-            }
-        }
-    }
-
-    async fn acknowledge(&mut self, position: Position, bits: u8) {
-        let had = self.out.remove(&position).unwrap();
-        self.may_be_doubted(position, &had.0);
-        let (acked, unacked) = split(&had, bits);
-        self.owed.retain(|text| !acked.contains(text));
-        if !unacked.is_empty() {
-            self.out.insert(position, had);
-            if Some(position) <= self.sent_before {
-                self.unsure.extend(acked);
-            }
-        }
-        self.client.ack(position, (!unacked.is_empty()).then_some(unacked)).await;
-    }
-
-    async fn acknowledge_up_to(&mut self, which: usize) {
-        let is_open = |nth: &usize| {
-            let (position, texts) = &self.arrived[*nth];
-            self.out.contains_key(position) && texts.iter().any(|text| self.owed.contains(text))
+    async fn connect(&mut self, which: usize) {
+        let app = &mut self.apps[which];
+        app.client = None;
+        let options = ConsumerOptions {
+            consumer_name: app.name.clone(),
+            metadata: [("region".to_owned(), ["yes", "later"][which].to_owned())].into(),
+            partial_batches: match app.habit {
+                Habit::Default | Habit::ByIndex => PartialBatches::Rewritten,
+                Habit::Declared | Habit::Modern => MASKED,
+            },
+            ..options(self.kind)
         };
-        let open: Vec<usize> = (0..self.arrived.len()).filter(is_open).collect();
-        if open.is_empty() {
+        app.client = Some(Client::with(&self.topic, options, 1_000_000).await);
+    }
+
+    async fn replace(&mut self, which: usize, habit: Habit) {
+        self.consumer(which).end();
+        self.apps[which] = self.new_app(habit);
+        self.connect(which).await;
+    }
+
+    fn consumer(&self, which: usize) -> &Consumer {
+        &self.apps[which % self.apps.len()].client.as_ref().unwrap().consumer
+    }
+
+    async fn bind(&self, class: Option<&str>) {
+        let broker = &self.rig.broker;
+        match class {
+            Some(class) => drop(broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap()),
+            // There may be none.
+            None => drop(broker.remove_binding(&Target::Topic(self.topic.name().clone()), Some("s")).await),
+        }
+    }
+
+    async fn publish(&mut self, batched: bool, words: &[&str]) {
+        let names: Vec<String> =
+            (self.published.len()..).zip(words).map(|(n, word)| format!("{word} {n}")).collect();
+        for names in names.chunks(if batched { names.len() } else { 1 }) {
+            let entry = encode(if batched { b'B' } else { b'S' }, 0, names);
+            let position = publish(&self.topic, [entry]).await[0];
+            self.published.extend(names.iter().cloned().zip((0..).map(|index| (position, index))));
+        }
+    }
+
+    /// Has each consumer read what comes soon. What that is depends on the machine; what is true of it does not.
+    async fn read(&mut self) {
+        for which in 0..self.apps.len() {
+            loop {
+                let deliveries = &mut self.apps[which].client.as_mut().unwrap().deliveries;
+                let Ok(next) = tokio::time::timeout(PAUSE * 3 / 4, deliveries.next()).await else { break };
+                self.received(which, &next.unwrap());
+            }
+        }
+    }
+
+    fn received(&mut self, which: usize, delivery: &Delivery) {
+        let (app, id) = (&self.apps[which], delivery.position);
+        let (texts, indexes) = shown(delivery);
+        let shown: BTreeMap<u32, String> = indexes.into_iter().zip(texts).collect();
+        for (index, text) in &shown {
+            assert!(!self.completed.contains(text), "{text} comes after its acknowledgement");
+            let (position, published_index) = self.published[text];
+            assert!(id == position || is_alias(id), "{text} of {position:?} comes as {id:?}");
+            if matches!(app.habit, Habit::Declared | Habit::Modern) {
+                assert_eq!(*index, published_index, "{text} has another index than its producer's");
+            }
+            // A rejection may be forgotten in a crash, and then another filter decides.
+            let is_new = self.parts.get(&id).is_some_and(|before| !before.contains(text));
+            assert!(!is_new || text.starts_with("no"), "{text} joins the part that was sent as {id:?}");
+        }
+        self.parts.insert(id, shown.values().cloned().collect());
+        if Some(signed(id)) <= app.acknowledged {
             return;
         }
-        let nth = open[which % open.len()];
-        let ack = [Ack { position: self.arrived[nth].0, unacked: None, batch_size: None }];
-        // Where consumers share, it says nothing.
-        if matches!(self.kind, SubscriptionType::Exclusive | SubscriptionType::Failover) {
-            self.cover(nth).await;
-        }
-        self.client.consumer.acknowledge(AckKind::Cumulative, &ack).await.unwrap();
+        let tracker = match app.habit {
+            Habit::Modern => shown.keys().copied().collect(),
+            _ => (0..).take(texts_in(delivery)).collect(),
+        };
+        self.handles.push(Handle {
+            id,
+            shown,
+            tracker,
+            by_index: app.habit != Habit::Default,
+            is_current: true,
+        });
     }
 
-    /// The `nth` that arrived is done, with what lies before it and came before it. All else is owed as it was.
-    async fn cover(&mut self, nth: usize) {
-        let named = self.arrived[nth].0;
-        self.may_be_doubted(named, &[]);
-        self.up_to = Some(named);
-        for (came, (position, texts)) in std::mem::take(&mut self.arrived).into_iter().enumerate() {
-            if position > named {
-                self.arrived.push((position, texts));
-            } else if came <= nth {
-                self.owed.retain(|text| !texts.contains(text));
-                if self.out.remove(&position).is_none() {
-                    // It is an earlier copy that is covered, and none is acknowledged twice.
-                    self.earlier.retain(|(other, _)| *other != position);
-                }
-            } else if self.again.contains(&position) && self.out.contains_key(&position) {
-                // One copy may have come before and one after, so that either would be right.
-                self.acknowledge(position, 0).await;
-            }
+    async fn acknowledge(&mut self, by: usize, which: usize, bits: u8) {
+        let handle = &mut self.handles[which];
+        for (index, text) in handle.shown.iter().filter(|(index, _)| bits >> (*index % 8) & 1 == 1) {
+            handle.tracker.remove(index);
+            self.meant.insert(text.clone());
         }
+        let Some(ack) = handle.ack() else { return };
+        // A message that a filter has since moved to an alias, or to quarantine, comes once more.
+        let last_sent = &self.parts[&handle.id];
+        let is_out = |text: &&String| handle.is_current && ack.unacked.is_none() && last_sent.contains(*text);
+        let is_stable = |text: &&String| text.starts_with("yes") && !self.kind.is_shared();
+        self.completed.extend(handle.shown.values().filter(is_out).filter(is_stable).cloned());
+        self.consumer(by).acknowledge(AckKind::Individual, &[ack]).await.unwrap();
     }
 
-    async fn step(&mut self, step: Step, filtered: bool) {
+    async fn acknowledge_up_to(&mut self, by: usize, which: usize, message: usize) {
+        if self.kind.is_shared() {
+            return;
+        }
+        let handle = &mut self.handles[which];
+        let (&index, text) = handle.shown.iter().nth(message % handle.shown.len()).unwrap();
+        handle.tracker.retain(|other| *other > index);
+        let (id, named) = (handle.id, self.published[text]);
+        self.meant.extend(handle.shown.range(..=index).map(|(_, text)| text.clone()));
+        let before = Ack {
+            position: Position { entry: id.entry.wrapping_sub(1), ..id },
+            unacked: None,
+            batch_size: None,
+        };
+        let Some(ack) = handle.ack().or(Some(before).filter(|_| id.entry > 0)) else { return };
+        for (nth, other) in self.handles.iter().enumerate().filter(|(_, other)| other.id != id) {
+            let is_earlier =
+                |text: &&String| self.published[*text].0 < named.0 || (is_alias(id) && nth < which);
+            self.meant.extend(other.shown.values().filter(is_earlier).cloned());
+        }
+        let which = by % self.apps.len();
+        let up_to =
+            (ack.position.ledger, ack.position.entry.cast_signed() - i64::from(ack.unacked.is_some()));
+        self.apps[which].acknowledged = self.apps[which].acknowledged.max(Some(up_to));
+        self.consumer(by).acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
+    }
+
+    async fn step(mut self, step: Step) -> Self {
+        let (n_apps, n_handles) = (self.apps.len(), self.handles.len());
         match step {
-            Step::Publish { batched, messages } => self.publish(batched, &messages, filtered).await,
-            Step::Read(n) => {
-                for _ in 0..n {
-                    let soon = Duration::from_millis(2);
-                    // What comes within that time depends on the machine; what is true of it does not.
-                    let Ok(next) = tokio::time::timeout(soon, self.client.deliveries.next()).await else {
-                        return;
-                    };
-                    self.received(&next.unwrap());
+            Step::Publish { batched, words } => self.publish(batched, &words).await,
+            Step::Read => self.read().await,
+            Step::Acknowledge { .. } | Step::AcknowledgeUpTo { .. } if n_handles == 0 => {}
+            Step::Acknowledge { by, delivery, bits } => {
+                self.acknowledge(by, delivery % n_handles, bits).await
+            }
+            Step::AcknowledgeUpTo { by, delivery, message } => {
+                self.acknowledge_up_to(by, delivery % n_handles, message).await;
+            }
+            Step::Redeliver(which) => self.consumer(which).redeliver(None),
+            Step::Replace(which, habit) => self.replace(which % n_apps, habit).await,
+            Step::Reconnect(which) => self.connect(which % n_apps).await,
+            Step::Bind(class) => self.bind(class).await,
+            Step::Release => drop(self.topic.release("s", WhichQuarantined::All).await.unwrap()),
+            Step::Restart => {
+                self.apps.iter_mut().for_each(|app| app.client = None);
+                self.handles.iter_mut().for_each(|handle| handle.is_current = false);
+                drop(self.topic);
+                self.rig = self.rig.restart().await;
+                self.topic = self.rig.topic("t").await;
+                for which in 0..n_apps {
+                    self.connect(which).await;
                 }
             }
-            Step::Acknowledge { which, unacked } => {
-                if !self.out.is_empty() {
-                    let position = *self.out.keys().nth(which % self.out.len()).unwrap();
-                    // An entry once acknowledged in part keeps its shape here until it comes again.
-                    let whole = self.out[&position].0.iter().any(|text| !self.owed.contains(text));
-                    self.acknowledge(position, if whole { 0 } else { unacked }).await;
-                }
-            }
-            Step::AcknowledgeLate { which, unacked } => {
-                if !self.earlier.is_empty() {
-                    let (position, had) = self.earlier.swap_remove(which % self.earlier.len());
-                    let (acked, unacked) = split(&had, unacked);
-                    self.owed.retain(|text| !acked.contains(text));
-                    if unacked.is_empty() {
-                        self.may_be_doubted(position, &[]);
-                        return self.client.ack(position, None).await;
-                    }
-                    self.unsure.extend(acked);
-                    self.client.ack(position, Some(unacked)).await;
-                }
-            }
-            Step::AcknowledgeUpTo { which } => self.acknowledge_up_to(which).await,
-            Step::Redeliver => {
-                self.client.consumer.redeliver(None);
-                self.come_again();
-            }
-            Step::Reconnect => self.reconnect().await,
-            Step::Restart => unreachable!("the world ends with it"),
         }
+        self
     }
 
-    async fn reconnect(&mut self) {
-        // The old one has to be gone first: an exclusive subscription has one place.
-        let shared = ConsumerOptions { subscription: "aside".to_owned(), ..options(self.kind) };
-        self.client = Client::with(&self.topic, shared, 0).await;
-        self.client = Client::new(&self.topic, self.kind, 1_000_000).await;
-        self.come_again();
-    }
-
-    async fn restart(self) -> Self {
-        let Self { rig, topic, client, kind, named, owed, again, out, earlier, unsure, mut more, .. } = self;
-        drop((client, topic));
-        let rig = rig.restart().await;
-        let topic = rig.topic("t").await;
-        let client = Client::new(&topic, kind, 1_000_000).await;
-        // What is not acknowledged comes anew; and what is, where that may have been taken for a copy's.
-        more.retain(|text, _| !owed.contains(text));
-        let doubtful =
-            out.iter().map(|(at, had)| (*at, &had.0)).chain(earlier.iter().map(|(at, had)| (*at, &had.0)));
-        let doubtful = doubtful.filter(|(position, _)| again.contains(position)).flat_map(|(_, texts)| texts);
-        for text in doubtful.collect::<BTreeSet<_>>() {
-            if let Some(more) = more.get_mut(text) {
-                *more += 1;
-            }
-        }
-        let (out, earlier) = (BTreeMap::new(), Vec::new());
-        let sent_before = *topic.core().last.borrow();
-        Self {
-            rig,
-            topic,
-            client,
-            kind,
-            named,
-            owed,
-            out,
-            earlier,
-            unsure,
-            sent_before,
-            again,
-            more,
-            // Its client outlives the restart.
-            up_to: self.up_to,
-            arrived: Vec::new(),
-        }
-    }
-
-    /// Everything that is owed comes, and then nothing is left.
+    /// Without a filter, new consumers get every message that was neither rejected nor acknowledged; then nothing is left.
     async fn finish(mut self) {
-        while let Some(position) = self.out.keys().next().copied() {
-            self.acknowledge(position, 0).await;
+        self.bind(None).await;
+        for which in 0..self.apps.len() {
+            self.replace(which, Habit::Modern).await;
         }
-        self.earlier.clear();
-        while !self.owed.is_empty() {
-            let delivery = self.client.next().await;
-            self.received(&delivery);
-            self.acknowledge(delivery.position, 0).await;
-        }
-        // What is in doubt comes once more.
-        let client = &mut self.client;
-        let again = async {
-            while let Some(delivery) = client.deliveries.next().await {
-                for text in shown(&delivery).0.iter().filter(|text| !self.unsure.contains(*text)) {
-                    let more = self.more.get_mut(text).filter(|more| **more > 0);
-                    // Acknowledging it may be doubted, too: that gives back what this takes.
-                    assert!(more.is_some(), "{text} came once more without a reason");
-                }
-                client.ack(delivery.position, None).await;
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        self.handles.clear();
+        loop {
+            self.topic.release("s", WhichQuarantined::All).await.unwrap();
+            self.read().await;
+            for which in 0..self.handles.len() {
+                self.acknowledge(0, which, u8::MAX).await;
             }
-        };
-        tokio::select! {
-            () = again => panic!("the consumer was closed"),
-            _ = until(&self.topic, |stats| stats.msg_backlog == 0) => {}
+            self.handles.clear();
+            let stats = until(&self.topic, |_| true).await;
+            if (stats.msg_backlog, stats.unacked_messages, stats.filter.quarantined_now) == (0, 0, 0) {
+                break;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "the backlog stays: {stats:#?}");
         }
-        until(&self.topic, |stats| stats.msg_backlog == 0 && stats.unacked_messages == 0).await;
-        drop(self.rig);
+        let is_lost = |text: &&String| !self.meant.contains(*text) && !text.starts_with("no");
+        assert_eq!(self.published.keys().filter(is_lost).collect::<Vec<_>>(), Vec::<&String>::new(), "lost");
     }
 }
 
-/// What a client acknowledges that leaves the messages out at which the bits are set; and those, by their places.
-fn split((texts, indexes): &Had, bits: u8) -> (Vec<String>, Vec<u32>) {
-    let is_left = |i: usize| bits >> i & 1 == 1;
-    let acked = texts.iter().enumerate().filter(|(i, _)| !is_left(*i)).map(|(_, text)| text.clone());
-    let left = indexes.iter().enumerate().filter(|(i, _)| is_left(*i)).map(|(_, index)| *index);
-    (acked.collect(), left.collect())
+fn texts_in(delivery: &Delivery) -> usize {
+    texts(&delivery.entry).len()
 }
 
-async fn play(kind: SubscriptionType, filtered: bool, steps: Vec<Step>) {
-    let mut world = World::new(kind, filtered).await;
+impl Handle {
+    /// What its client sends with the tracker as it is, if anything.
+    fn ack(&self) -> Option<Ack> {
+        let unacked = (!self.tracker.is_empty()).then(|| self.tracker.iter().copied().collect());
+        (self.by_index || unacked.is_none()).then_some(Ack { position: self.id, unacked, batch_size: None })
+    }
+}
+
+async fn play(kind: SubscriptionType, class: Option<&str>, habit: Habit, steps: Vec<Step>) {
+    let mut world = World::new(kind, class, habit).await;
     for step in steps {
-        world = match step {
-            Step::Restart => world.restart().await,
-            other => {
-                world.step(other, filtered).await;
-                world
-            }
-        };
+        world = world.step(step).await;
     }
-    world.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn what_was_passed_over_before_a_restart_is_owed_after_it() {
-    let mut world = World::new(SubscriptionType::Exclusive, true).await;
-    world.publish(false, &["sick", "yes"], true).await;
-    let first = world.client.next().await;
-    world.received(&first);
-    world.acknowledge_up_to(0).await;
-    let mut world = world.restart().await;
-    // What is left, and then a new one.
-    for new in [&[][..], &["yes"]] {
-        world.publish(false, new, true).await;
-        let delivery = world.client.next().await;
-        world.received(&delivery);
-    }
-    world.acknowledge_up_to(1).await;
     world.finish().await;
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(31), ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_is_lost_and_nothing_comes_twice(
+    fn an_acknowledgement_completes_only_what_it_was_meant_for(
         kind in prop::sample::select(ALL_KINDS),
-        filtered in prop_oneof![3 => Just(true), 1 => Just(false)],
+        (class, habit) in (classes(), habits()),
         steps in steps(),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
-        runtime.block_on(play(kind, filtered, steps));
+        runtime.block_on(play(kind, class, habit, steps));
     }
 }

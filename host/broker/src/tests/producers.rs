@@ -19,7 +19,7 @@ async fn admit(
     epoch: Option<u64>,
 ) -> Result<Admitted, BrokerError> {
     let name = Some(name.to_owned());
-    topic.admit(ProducerOptions { name, access, epoch, metadata: BTreeMap::new() }).await
+    topic.admit(ProducerOptions { name, access, epoch, ..ProducerOptions::default() }).await
 }
 
 fn now(admitted: Result<Admitted, BrokerError>) -> Producer {

@@ -33,17 +33,14 @@ async fn a_key_goes_on_when_what_held_it_up_is_set_aside() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_part_was_not_asked_for_again() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
-    let position = publish(&topic, [batch(&["a", "later"])]).await[0];
-    let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
+    publish(&topic, [batch(&["a", "later"])]).await;
+    let mut client = Client::new(&topic, SubscriptionType::Shared, 1).await;
     client.next().await;
     client.consumer.redeliver(None);
-    assert_eq!(client.next().await.redelivery_count, 1);
-    // Once for each copy of the first part.
-    for _ in 0..2 {
-        client.ack(position, None).await;
-        let later = client.next().await;
-        assert_eq!((later.entry, later.redelivery_count), (batch(&["later"]), 0));
-    }
+    client.consumer.flow(2);
+    let mut again = [client.next().await, client.next().await].map(|one| (one.redelivery_count, one.entry));
+    again.sort();
+    assert_eq!(again, [(0, batch(&["later"])), (1, batch(&["a"]))]);
 }
 
 async fn last(client: &Client) -> Position {

@@ -89,11 +89,12 @@ async fn released_messages_are_judged_again_by_what_is_in_force() {
     let these = WhichQuarantined::These(vec![(positions[1], Some(2)), (positions[1], Some(2))]);
     assert_eq!(topic.release("s", these).await.unwrap(), 1);
     let delivery = client.next().await;
-    assert_eq!((delivery.position, texts(&delivery.entry)), (positions[1], vec!["bad2".to_owned()]));
+    assert_eq!((is_alias(delivery.position), texts(&delivery.entry)), (true, vec!["bad2".to_owned()]));
+    client.ack(positions[1], None).await;
     assert_eq!(client.consumer.mark_delete(), subscription::before(positions[1]));
     let stats = until(&topic, |_| true).await;
     assert_eq!((stats.msg_backlog, stats.filter.quarantined_now), (1, 2), "open, and not set aside");
-    client.ack(positions[1], None).await;
+    client.ack(delivery.position, None).await;
     until_set_aside(&topic, 2).await;
     assert_eq!(client.consumer.mark_delete(), Some(positions[2]));
     assert_eq!(places(&topic).await, [(positions[0], 0), (positions[1], 1)]);
@@ -345,8 +346,7 @@ async fn an_acknowledgement_of_something_later_is_not_about_what_is_released() {
         }
         client.consumer.flow(100);
         // What a client had from before, nobody knows: a filter may have kept any of it back.
-        let again: &[&str] = if restarted { &["hole"] } else { &[] };
-        let expected = [again, &["bad0", "bad1"]].concat();
+        let expected: &[&str] = if restarted { &["hole", "bad0", "bad1", "b"] } else { &["bad0", "bad1"] };
         assert_eq!(client.read(expected.len()).await, expected, "restarted: {restarted}");
         until(&topic, |stats| stats.msg_backlog == 0).await;
         drop((client, topic, rig));

@@ -42,6 +42,8 @@ pub(super) const PAUSE: Duration = Duration::from_millis(PAUSE_MILLIS as u64);
 /// Where ledgers are offloaded to, beside the store's files.
 pub(super) const OBJECTS: &str = "objects";
 
+pub(super) const MASKED: PartialBatches = PartialBatches::Masked { counts_empty_slots: true };
+
 pub(super) const ALL_KINDS: &[SubscriptionType] = &[
     SubscriptionType::Exclusive,
     SubscriptionType::Failover,
@@ -214,6 +216,13 @@ impl OpenedEntry for Opened {
         let kept = self.payloads.iter().zip(keep).filter(|(_, keep)| **keep);
         let texts: Vec<&str> = kept.map(|(text, _)| std::str::from_utf8(text).unwrap()).collect();
         Ok(batch(&texts))
+    }
+
+    fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
+        assert_eq!((keep.len(), self.kind), (self.payloads.len(), b'B'));
+        let slots = self.payloads.iter().zip(keep);
+        let slots = slots.map(|(text, keep)| if *keep { std::str::from_utf8(text).unwrap() } else { "" });
+        Ok(batch(&slots.chain(std::iter::repeat_n("", padding)).collect::<Vec<_>>()))
     }
 }
 
@@ -507,6 +516,9 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         priority: 0,
         key_ranges: None,
         consumer_epoch: None,
+        partial_batches: PartialBatches::Rewritten,
+        is_reader: false,
+        origin: ClientOrigin::default(),
         share: Budget::new(usize::MAX, usize::MAX, 1 << 20).share(),
     }
 }

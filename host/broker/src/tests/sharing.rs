@@ -223,3 +223,31 @@ async fn what_a_shared_subscription_left_is_in_order_by_key() {
     assert!(got.is_sorted_by_key(|number| (number % 10, *number)), "{got:?}");
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lower_priority_gets_only_what_the_higher_has_no_permits_for() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    let of = |priority| ConsumerOptions { priority, ..options(SubscriptionType::Shared) };
+    let mut spare = Client::with(&topic, of(1), 100).await;
+    let mut main = [Client::with(&topic, of(0), 2).await, Client::with(&topic, of(0), 2).await];
+    publish(&topic, ["a", "b", "c", "d", "e"].map(single)).await;
+    assert_eq!([main[0].read(2).await, main[1].read(2).await], [["a", "c"], ["b", "d"]]);
+    assert_eq!(spare.read(1).await, ["e"]);
+}
+
+/// A key is the last byte of the text.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_gets_only_the_keys_in_its_ranges() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    let positions = publish(&topic, ["0a", "1b", "2c", "3a", "4b"].map(single)).await;
+    let key_ranges = Some([b'a', b'c'].map(|key| KeyHash::from(key)..=KeyHash::from(key)).to_vec());
+    let durable = ConsumerOptions { key_ranges, ..options(SubscriptionType::Exclusive) };
+    let reader = ConsumerOptions { subscription: "r".to_owned(), durable: false, ..durable.clone() };
+    assert!(matches!(topic.subscribe(durable).await, Err(BrokerError::NotAllowed(_))));
+    let mut reader = Client::with(&topic, reader, 100).await;
+    assert_eq!(reader.consumer.ends().await.unwrap().unwrap().last.unwrap().position, positions[3]);
+    assert_eq!(reader.read(3).await, ["0a", "2c", "3a"]);
+    assert_eq!(reader.consumer.mark_delete(), Some(positions[4]));
+}

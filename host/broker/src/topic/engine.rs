@@ -161,6 +161,11 @@ impl Core {
         Scanned { all: &self.engine.scans, id: self.id, scans: &self.scans, appended }
     }
 
+    /// When an entry was published, for statistics: 0 if that cannot be read.
+    pub(super) fn publish_time(&self, entry: &StoredEntry) -> u64 {
+        self.engine.decoder.publish_time(&entry.bytes).unwrap_or(0)
+    }
+
     /// Runs something that blocks on the disk.
     pub(crate) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
@@ -212,6 +217,7 @@ impl Core {
             SeekTo::Earliest => Ok(None),
             SeekTo::Latest => Ok(*self.last.borrow()),
             SeekTo::Position(position) => Ok(self.up_to_last(before(position))),
+            SeekTo::Message(place) => Ok(self.up_to_last(before(place.position))),
             SeekTo::PublishTime(time) => self.blocking("seeking", move |core| core.before_time(time)).await,
         }
     }

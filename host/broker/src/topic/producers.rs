@@ -19,6 +19,7 @@ use super::deduplication;
 use super::{MAX_PRODUCERS, Topic, check_client};
 use crate::error::BrokerError;
 use crate::producer::{Badge, Producer};
+use crate::stats::ClientOrigin;
 
 const EPOCHS: &str = "topic-epochs";
 
@@ -55,6 +56,8 @@ pub struct ProducerOptions {
     pub name: Option<String>,
     /// What the client says of itself.
     pub metadata: BTreeMap<String, String>,
+    /// Its client, for statistics.
+    pub origin: ClientOrigin,
     /// Whether it wants to be alone.
     pub access: AccessMode,
     /// The topic's epoch when it was there before.
@@ -248,12 +251,12 @@ impl Topic {
 
     /// With the epoch that begins with it, which is still to be written.
     fn let_in(self: &Arc<Self>, options: ProducerOptions) -> Result<(Admitted, Option<u64>), BrokerError> {
-        let ProducerOptions { name, metadata, access, epoch } = options;
+        let ProducerOptions { name, metadata, origin, access, epoch } = options;
         check_client("producer", name.as_deref().unwrap_or_default(), &metadata)?;
         let engine = &self.core.engine;
         let id = engine.next_producer.fetch_add(1, Ordering::Relaxed);
         let name = name.unwrap_or_else(|| format!("{}-{}-{id}", engine.options.cluster, engine.opened));
-        let badge = Arc::new(Badge::new(id, name, metadata, access));
+        let badge = Arc::new(Badge::new(id, name, metadata, origin, access));
         let mut state = self.state.lock();
         state.check_open(self.name())?;
         let producers = &mut state.producers;

@@ -54,7 +54,7 @@ pub(super) struct Task {
     ending: Ending,
     /// Permits that the server has; below zero when a batch was larger than what was left.
     permits: i64,
-    /// The last entry that was handed on.
+    /// The highest entry that was handed on.
     last: Option<MessageIdData>,
 }
 
@@ -119,7 +119,9 @@ impl Task {
                 order = &mut self.ending.ordered => return Err(order.ok()),
             }
         }
-        self.last = Some(delivered.message.message_id);
+        // A message that a filter held back arrives late, and may have a negative entry id.
+        let order = |id: &MessageIdData| (id.ledger_id, id.entry_id.cast_signed());
+        self.last = self.last.take().into_iter().chain([delivered.message.message_id]).max_by_key(order);
         self.permits -= i64::from(permits);
         // The share may have become smaller than what the server has still.
         let share = i64::from(self.subject.share.messages());

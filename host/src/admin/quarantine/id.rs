@@ -24,7 +24,10 @@ impl FromStr for MessageId {
         let read = || {
             let mut parts = text.split(':');
             let ledger = parts.next()?.parse().ok()?;
-            let entry = parts.next()?.parse().ok()?;
+            // An alias has a negative entry id; some clients print it unsigned.
+            let entry = parts.next()?;
+            let alias = entry.parse().ok().filter(|entry| *entry < -1).map(i64::cast_unsigned);
+            let entry = alias.or(entry.parse().ok())?;
             let partition = match parts.next() {
                 None | Some("-1") => None,
                 Some(partition) => Some(partition.parse().ok()?),

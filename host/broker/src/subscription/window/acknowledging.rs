@@ -1,42 +1,31 @@
-//! What clients acknowledge: of what they were delivered, and in the shape in which they were.
+//! Acknowledgements.
+//!
+//! An acknowledgement completes only the messages that it was meant for, however late or often it comes and whichever
+//! consumer sends it. A cumulative one also completes earlier messages that were delivered. In doubt it is ignored: that
+//! causes duplicates, never loss.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use weir_store::Position;
 
 use super::super::cursor::{before, next};
+use super::super::part::{client_order, is_alias};
 use super::super::{Ack, AckKind};
-use super::copies::NameHash;
-use super::{Closed, Indexes, Open, Place, Waiting, Window};
+use super::{Closed, Indexes, Open, Part, Place, Received, Waiting, Window};
 
 /// Acknowledgements of entries that were not read yet (a client kept them over a restart of ours) are
 /// remembered up to this number; what is beyond is delivered again.
 const MAX_EARLY_ACKS: usize = 10_000;
 
-/// What is known of the entry that a cumulative acknowledgement names.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Named {
-    /// We sent it; the number of that delivery.
-    Sent(u64),
-    /// The process before us did, and all that lies before it.
-    SentBefore,
-    /// It is done, or nobody knows who sent it. Clients name it for a part of the batch behind it: the number of that
-    /// one's delivery, if it is out.
-    Done(Option<u64>),
-}
-
 impl Window {
     /// Acknowledges for a consumer. One that has been closed says nothing any more: what it had is at others,
     /// or the cursor was moved under it.
     pub(crate) fn acknowledge(&mut self, seat: u64, kind: AckKind, acks: &[Ack]) -> Result<(), Closed> {
-        let consumer = self.seats.get_mut(&seat).ok_or(Closed)?;
-        let (by, unacked) = (consumer.name, consumer.unacked);
-        consumer.is_by_index |= acks.iter().any(|ack| ack.unacked.is_some());
+        let unacked = self.seats.get(&seat).ok_or(Closed)?.unacked;
         match kind {
-            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(by, ack)),
+            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(ack)),
             AckKind::Cumulative if self.is_shared() => {}
-            AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(seat, by, ack)),
+            AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(seat, ack)),
         }
         if let Some(consumer) = self.seats.get_mut(&seat) {
             let acknowledged = unacked.saturating_sub(consumer.unacked);
@@ -46,37 +35,79 @@ impl Window {
         Ok(())
     }
 
-    fn acknowledge_up_to(&mut self, seat: u64, by: NameHash, ack: &Ack) {
-        let position = ack.position;
-        let begins = (position.entry == u64::MAX).then(|| next(position));
-        let behind = self.open.get(&next(position)).filter(|open| open.sent.is_some());
-        let done = Named::Done(behind.map(|open| open.sent_at));
-        // Of a batch that begins a ledger, and is done in part, clients name what lies before it.
-        let named = match self.open.get(&begins.unwrap_or(position)) {
-            Some(Open { sent: Some(_), sent_at, .. }) => Named::Sent(*sent_at),
-            None if Some(position) <= self.frontier => done,
-            // Whoever has it has it from the process before, and with it all that lies before it.
-            _ if self.before.holds_whole(position) => Named::SentBefore,
-            _ => done,
-        };
-        let covered: Vec<Position> = self.open.range(..position).map(|(position, _)| *position).collect();
-        for covered in covered {
-            self.acknowledge_delivered(by, covered, named);
-        }
-        // One that waits is only named for the batch behind it.
-        if self.open.get(&position).is_none_or(|open| open.sent.is_some() || done == Named::Done(None)) {
-            self.acknowledge_one(by, ack);
-        }
-        if let Some(seat) = self.seats.get(&seat) {
-            match &mut self.cumulative {
-                Some((name, up_to)) if *name == seat.who.name => *up_to = before_of(ack),
-                other => *other = Some((seat.who.name.clone(), before_of(ack))),
+    fn acknowledge_one(&mut self, ack: &Ack) {
+        let (id, is_whole) = (ack.position, is_whole(ack));
+        let Some((part, open)) = self.find(id).and_then(|part| Some((part, self.open.get(&part)?))) else {
+            if is_whole {
+                self.acknowledge_unread(id);
             }
-            // The cursor holds it then, also if nothing else has come of it.
-            self.version += u64::from(self.filtered.as_ref().is_some_and(|filtered| filtered.has_kept_back));
+            return;
+        };
+        if open.times_sent == 0 && !self.before.may_hold(part.position) {
+            return;
         }
-        if named == Named::SentBefore && Some(position) > self.frontier {
-            self.early_up_to = self.early_up_to.max(Some(before_of(ack)));
+        if is_whole {
+            self.finish(part);
+        } else if let Some(left) = open.numbering.unacknowledged(ack, open.messages) {
+            self.leave_only(part, &left);
+        }
+    }
+
+    /// Remembers the acknowledgement of a part that the previous process sent, and this one has not read yet.
+    fn acknowledge_unread(&mut self, id: Position) {
+        if is_alias(id) {
+            self.version += u64::from(self.resumed.forget_aliased(id));
+        } else if Some(id) > self.frontier && self.before.may_hold(id) && self.early.len() < MAX_EARLY_ACKS {
+            self.early.insert(id);
+        }
+    }
+
+    fn acknowledge_up_to(&mut self, seat: u64, ack: &Ack) {
+        let Some(received) = self.seats.get(&seat).map(|seat| seat.received) else { return };
+        let id = ack.position;
+        let named = self.find(id).and_then(|part| self.open.get(&part));
+        if is_alias(id) {
+            // An alias has no place among the producer's ids: what its consumer received before it counts as earlier.
+            if let Some(last) = named.and_then(|open| open.deferred?.first_sent_after) {
+                self.acknowledge_before(received, next(last), last);
+            }
+            return self.acknowledge_one(ack);
+        }
+        let is_meant = match named {
+            Some(open) if open.times_sent > 0 => !self.may_stand_for_next(received, id, open),
+            _ => self.before.holds_whole(id),
+        };
+        self.acknowledge_before(received, id, id);
+        if is_meant {
+            self.acknowledge_one(ack);
+        }
+        let up_to = if is_whole(ack) { id } else { before(id).unwrap_or(id) };
+        if self.before.holds_whole(id) && Some(id) > self.frontier {
+            self.early_up_to = self.early_up_to.max(Some(up_to));
+        }
+        self.note_cumulative(seat, up_to);
+    }
+
+    /// Whether a consumer may name an entry that it dropped: for the first messages of a batch, clients without index
+    /// acknowledgements name the entry before that batch.
+    fn may_stand_for_next(&self, received: Received, position: Position, open: &Open) -> bool {
+        let is_sent_batch = |open: &Open| open.messages > 1 && open.times_sent > 0;
+        open.deferred.is_some_and(|deferred| deferred.in_order_at != Some(received.by))
+            && self.open.get(&Part::of(next(position))).is_some_and(is_sent_batch)
+    }
+
+    /// Completes the delivered parts of the entries before `end`, for a consumer that has acknowledged `named`.
+    fn acknowledge_before(&mut self, received: Received, end: Position, named: Position) {
+        let has_received = received.highest.map(client_order) >= Some(client_order(named));
+        let had_all = self.before.holds_whole(named);
+        let is_covered = |open: &Open| match open.deferred {
+            None => open.times_sent > 0 || had_all,
+            // Clients silently drop what arrives below their last cumulative acknowledgement, sent yet or not.
+            Some(deferred) => has_received && deferred.in_order_at == Some(received.by),
+        };
+        let covered = self.open.range(..Part::of(end)).filter(|(_, open)| is_covered(open));
+        for part in covered.map(|(part, _)| *part).collect::<Vec<_>>() {
+            self.finish(part);
         }
     }
 
@@ -90,11 +121,11 @@ impl Window {
 
     /// As [`expire`](Self::expire), for somebody who wants it so: nothing has expired.
     pub(crate) fn finish_up_to(&mut self, up_to: Position, unread: u64) -> u64 {
-        let open: Vec<Position> = self.open.range(..=up_to).map(|(position, _)| *position).collect();
+        let open = self.open.range(..=Part::last_of(up_to)).map(|(part, open)| (*part, open.len()));
         let mut finished = 0;
-        for position in open {
-            finished += self.open.get(&position).map_or(0, |open| open.left() + open.waiting.len() as u64);
-            self.finish(position);
+        for (part, messages) in open.collect::<Vec<_>>() {
+            finished += messages;
+            self.finish(part);
         }
         if Some(up_to) > self.frontier {
             finished += unread;
@@ -103,174 +134,50 @@ impl Window {
         finished
     }
 
-    /// An entry that a cumulative acknowledgement covers: what was delivered of it is done. What the client never
-    /// saw (a filter rescheduled it or broke on it) is not, nor is what was sent for the first time after the entry
-    /// that it names: the client may pass over that.
-    fn acknowledge_delivered(&mut self, by: NameHash, position: Position, named: Named) {
-        let Some(open) = self.open.get_mut(&position) else { return };
-        let came_later = match named {
-            Named::Sent(at) => open.sent_at > at && (open.is_later_part || open.copies.count() == 1),
-            Named::Done(Some(at)) => open.is_later_part || (open.sent_at > at && open.copies.count() == 1),
-            Named::SentBefore | Named::Done(None) => open.is_later_part,
-        };
-        open.passed_over |= came_later;
-        match &open.sent {
-            _ if open.passed_over => {}
-            Some(sent) => {
-                let (left, shape) = (without(&open.left, open.messages, &sent.shape), sent.shape.clone());
-                self.leave_only(Some(by), position, left);
-                self.end_waiting(Some(by), position, |index| shape.contains(index));
-            }
-            None if named == Named::SentBefore => self.finish(position),
-            None => {}
-        }
+    /// Whether the part with the producer's id of an entry that has not been read yet is acknowledged.
+    pub(super) fn is_done_early(&self, position: Position) -> bool {
+        (self.early.contains(&position) || Some(position) <= self.early_up_to)
+            && !self.released.contains(&position)
     }
 
-    fn acknowledge_one(&mut self, by: NameHash, ack: &Ack) {
-        let unacked = ack.unacked.as_deref().unwrap_or_default();
-        if self.is_in_doubt(by, ack) {
-            // Only a whole one can be the last word on a copy.
-            if unacked.is_empty() {
-                self.doubt(by, ack.position);
-            }
+    /// Completes the messages of a part that are not among `unacked`, which is ascending.
+    fn leave_only(&mut self, part: Part, unacked: &[u32]) {
+        let Some(open) = self.open.get_mut(&part) else { return };
+        let is_unacked = |index: &u32| unacked.binary_search(index).is_ok();
+        let left: Arc<[u32]> = open.left.iter(open.messages).filter(is_unacked).collect();
+        let ended: Vec<Waiting> = open.waiting.extract_if(.., |one| !is_unacked(&one.index)).collect();
+        let (gone, place) = (open.left() - left.len() as u64, open.place);
+        if gone == 0 && ended.is_empty() {
             return;
         }
-        let Some(open) = self.open.get(&ack.position) else {
-            let unread = Some(ack.position) > self.frontier && self.before.may_hold(ack.position);
-            if unread && unacked.is_empty() && self.early.len() < MAX_EARLY_ACKS {
-                self.early.insert(ack.position);
-            }
-            return;
-        };
-        let Some(sent) = &open.sent else {
-            // A later part has been sent by nobody.
-            let is_known = !open.is_later_part && self.is_whole_before(ack.position, open.messages);
-            if unacked.is_empty() && is_known {
-                self.finish(ack.position);
-            }
-            return;
-        };
-        if unacked.is_empty() {
-            let (left, shape) = (without(&open.left, open.messages, &sent.shape), sent.shape.clone());
-            self.leave_only(Some(by), ack.position, left);
-            self.end_waiting(Some(by), ack.position, |index| shape.contains(index));
-        } else if open.numbering.is_known_to(by) && ack.batch_size.is_none_or(|size| size == sent.messages) {
-            let mut left: Vec<u32> = unacked.iter().filter_map(|nth| sent.shape.original(*nth)).collect();
-            left.retain(|index| *index < open.messages && open.left.contains(*index));
-            left.sort_unstable();
-            left.dedup();
-            let unacked: BTreeSet<u32> = unacked.iter().filter_map(|nth| sent.shape.original(*nth)).collect();
-            let shape = sent.shape.clone();
-            // It has its copy still, and may say more of it.
-            self.leave_only(None, ack.position, Indexes::These(left.into()));
-            self.end_waiting(None, ack.position, |index| shape.contains(index) && !unacked.contains(&index));
-        }
-    }
-
-    /// Messages that a filter put off when they were asked for again are done, too: the client has had them before, and
-    /// acknowledges them after all.
-    fn end_waiting(
-        &mut self,
-        by: Option<NameHash>,
-        position: Position,
-        is_acknowledged: impl Fn(u32) -> bool,
-    ) {
-        let Some(open) = self.open.get_mut(&position) else { return };
-        let ended: Vec<Waiting> = open.waiting.extract_if(.., |one| is_acknowledged(one.index)).collect();
-        if ended.is_empty() {
-            return;
-        }
-        let is_done = open.waiting.is_empty() && open.left.is_empty();
-        if open.left.is_empty() {
-            // One of the copies is the one that was acknowledged.
-            by.into_iter().for_each(|name| open.copies.end_one(name));
-            open.in_doubt.take(&mut open.copies);
-            open.is_later_part = true;
-        }
+        open.left = Indexes::These(left);
+        let is_done = open.len() == 0;
         self.count_waiting(&ended, false);
         self.version += 1;
+        if let Place::Out { seat, .. } = place
+            && let Some(seat) = self.seats.get_mut(&seat)
+        {
+            seat.unacked = seat.unacked.saturating_sub(gone);
+        }
         if is_done {
-            self.finish(position);
+            self.finish(part);
+        } else if matches!(place, Place::Prepared | Place::Out { queued: true, .. }) {
+            // Its bytes hold too much now.
+            self.put(part, Place::Ready);
         }
     }
 
-    /// Whether a client that has this entry from the process before us has all of it. With one message in it there
-    /// is no doubt which.
-    fn is_whole_before(&self, position: Position, messages: u32) -> bool {
-        self.before.holds_whole(position) || (messages == 1 && self.before.may_hold(position))
-    }
-
-    /// Whether an entry that has not been read yet, and holds so many messages, is acknowledged.
-    pub(super) fn is_done_early(&self, position: Position, messages: u32) -> bool {
-        let one = self.early.contains(&position) && self.is_whole_before(position, messages);
-        (one || Some(position) <= self.early_up_to) && !self.released.contains(&position)
-    }
-
-    /// Whether it may be about a copy of an earlier part.
-    fn is_in_doubt(&self, by: NameHash, ack: &Ack) -> bool {
-        self.open.get(&ack.position).is_some_and(|open| open.in_doubt.of(by) > 0)
-    }
-
-    /// Counts one acknowledgement as that of a copy of an earlier part; what is out is sent once more, as it
-    /// may be that which was meant.
-    fn doubt(&mut self, by: NameHash, position: Position) {
-        if let Some(open) = self.open.get_mut(&position) {
-            open.in_doubt.end_one(by);
-            if matches!(open.place, Place::Out { queued: false, .. }) {
-                self.take_back(position, false);
-            }
-        }
-    }
-
-    /// Only these messages of what is out are still to be acknowledged.
-    pub(super) fn leave_only(&mut self, by: Option<NameHash>, position: Position, left: Indexes) {
-        let Some(open) = self.open.get_mut(&position) else { return };
-        if open.left == left || open.left.is_empty() {
-            return;
-        }
-        self.version += 1;
-        let gone = open.left() - u64::from(left.count(open.messages));
-        if !left.is_empty() {
-            open.left = left;
-            match open.place {
-                Place::Out { seat, queued } => {
-                    if let Some(seat) = self.seats.get_mut(&seat) {
-                        seat.unacked = seat.unacked.saturating_sub(gone);
-                    }
-                    if queued {
-                        // An earlier copy is acknowledged in part: what stands in the queue holds too much now.
-                        self.put(position, Place::Ready);
-                    }
-                }
-                // Its bytes hold too much now.
-                Place::Prepared => self.put(position, Place::Ready),
-                Place::Ready | Place::Busy | Place::Waiting(_) => {}
-            }
-            return;
-        }
-        match open.waiting.iter().map(|waiting| waiting.until).min() {
-            None => self.finish(position),
-            Some(until) => {
-                self.put(position, Place::Waiting(until));
-                if let Some(open) = self.open.get_mut(&position) {
-                    open.left = left;
-                    // One of the copies is the one that was acknowledged.
-                    by.into_iter().for_each(|name| open.copies.end_one(name));
-                    open.in_doubt.take(&mut open.copies);
-                    open.is_later_part = true;
-                }
-            }
-        }
-    }
-
-    /// The entry is done.
-    pub(super) fn finish(&mut self, position: Position) {
-        self.leave_place(position);
+    /// The part is done.
+    pub(super) fn finish(&mut self, part: Part) {
+        self.leave_place(part);
         if let Some(keys) = &mut self.keys {
-            keys.finish(position);
+            keys.finish(part);
         }
-        self.pieces.finish(position);
-        if let Some(open) = self.open.remove(&position) {
+        self.pieces.finish(part.position);
+        if part.alias.is_some() {
+            self.aliases.remove(&part.id());
+        }
+        if let Some(open) = self.open.remove(&part) {
             self.count_waiting(&open.waiting, false);
             self.open_messages -= u64::from(open.messages);
             self.version += 1;
@@ -278,22 +185,6 @@ impl Window {
     }
 }
 
-/// The position up to which a cumulative acknowledgement is whole.
-fn before_of(ack: &Ack) -> Position {
-    let part = ack.unacked.as_ref().is_some_and(|unacked| !unacked.is_empty());
-    if part { before(ack.position).unwrap_or(ack.position) } else { ack.position }
-}
-
-/// `left` without what is in `gone`.
-fn without(left: &Indexes, messages: u32, gone: &Indexes) -> Indexes {
-    match gone {
-        Indexes::All => Indexes::These(Arc::default()),
-        Indexes::These(_) => {
-            let all: Vec<u32> = match left {
-                Indexes::All => (0..messages).collect(),
-                Indexes::These(these) => these.to_vec(),
-            };
-            Indexes::These(all.into_iter().filter(|index| !gone.contains(*index)).collect())
-        }
-    }
+fn is_whole(ack: &Ack) -> bool {
+    ack.unacked.as_ref().is_none_or(Vec::is_empty)
 }

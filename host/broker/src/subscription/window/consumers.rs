@@ -1,22 +1,31 @@
 //! Consumers come and go, take what is prepared, and ask for it again.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use weir_store::Position;
 
 use super::super::Delivery;
-use super::super::seat::Seat;
-use super::numbering::Numbering;
-use super::{Closed, Indexes, Place, Window};
+use super::super::parcel::PartialBatches;
+use super::super::part::{client_order, is_alias};
+use super::super::seat::{Received, Seat};
+use super::{Closed, Open, Part, Place, Window};
+
+/// Readers do not finish masked batches. Beyond this many open parts, or messages in them, a reader's oldest are done.
+const MAX_READER_PARTS: usize = 1000;
+const MAX_READER_MESSAGES: u64 = 1_000_000;
 
 impl Window {
     /// Adds a consumer; gives back its number.
-    pub(crate) fn sit(&mut self, seat: Seat) -> u64 {
+    pub(crate) fn sit(&mut self, mut seat: Seat) -> u64 {
         let id = self.next_seat;
+        let returning = self.disconnected.take_if(|(name, _)| *name == seat.who.name);
+        seat.received = returning.map_or(Received { by: id, highest: None }, |(_, received)| received);
         self.next_seat += 1;
         if let Some(keys) = &mut self.keys {
             keys.sit(id, seat.ranges.as_ref());
+        }
+        if let Err(at) = self.levels.binary_search(&seat.priority) {
+            self.levels.insert(at, seat.priority);
         }
         self.seats.insert(id, seat);
         self.choose_active();
@@ -29,11 +38,17 @@ impl Window {
         let Some(seat) = self.seats.get_mut(&id) else { return };
         let out = std::mem::take(&mut seat.out);
         seat.queue.clear();
-        for position in out {
-            self.take_back(position, false);
+        for part in out {
+            self.take_back(part, false);
         }
         if let Some(seat) = self.seats.remove(&id) {
             seat.wake.notify_one();
+            if self.seats.values().all(|other| other.priority != seat.priority) {
+                self.levels.retain(|level| *level != seat.priority);
+            }
+            if seat.received.highest.is_some() {
+                self.disconnected = Some((seat.who.name.clone(), seat.received));
+            }
         }
         if let Some(keys) = &mut self.keys {
             keys.stand_up(id);
@@ -47,8 +62,8 @@ impl Window {
 
     /// Lets go of the bytes that no consumer has taken: they are read again when one can.
     pub(crate) fn put_down(&mut self) {
-        for (position, _) in std::mem::take(&mut self.prepared) {
-            self.put(position, Place::Ready);
+        for (part, _) in std::mem::take(&mut self.prepared) {
+            self.put(part, Place::Ready);
         }
     }
 
@@ -62,7 +77,11 @@ impl Window {
     pub(crate) fn flow(&mut self, seat: u64, permits: u32) {
         if let Some(seat) = self.seats.get_mut(&seat) {
             seat.permits = seat.permits.saturating_add(i64::from(permits));
-            seat.has_asked = true;
+            seat.last_flow = Some(SystemTime::now());
+            if !std::mem::replace(&mut seat.has_asked, true) {
+                // Go's client drops notices that arrive with the answer to its SUBSCRIBE: tell it again.
+                seat.active.send_if_modified(|active| active.is_some());
+            }
         }
     }
 
@@ -76,51 +95,55 @@ impl Window {
     pub(crate) fn take(&mut self, id: u64) -> Result<Option<Delivery>, Closed> {
         let seat = self.seats.get_mut(&id).ok_or(Closed)?;
         let Some(delivery) = seat.pop() else { return Ok(None) };
-        self.sent_up_to = self.sent_up_to.max(Some(delivery.position));
+        let part = delivery.part;
+        self.sent_up_to = self.sent_up_to.max(Some(part.position));
         let is_again = delivery.redelivery_count > 0;
         self.outgoing.send(delivery.messages, delivery.entry.len(), is_again);
         self.redelivered += u64::from(is_again);
-        let passes_over =
-            |(name, up_to): &(String, Position)| *name == seat.who.name && delivery.position <= *up_to;
-        let name = seat.name;
-        let passed_over = self.cumulative.as_ref().is_some_and(passes_over);
-        if let Some(open) = self.open.get_mut(&delivery.position) {
-            open.passed_over = passed_over;
+        let acknowledged = self.cumulative.as_ref().filter(|(name, _)| *name == seat.who.name);
+        let Received { by, highest } = seat.received;
+        let passed = highest.into_iter().chain(acknowledged.map(|(_, up_to)| *up_to));
+        let is_in_order = passed.map(client_order).all(|passed| passed < client_order(part.id()));
+        if let Some(open) = self.open.get_mut(&part) {
             open.place = Place::Out { seat: id, queued: false };
-            // Not before: what a client says until then is said of what it had.
-            let before = std::mem::replace(&mut open.sent, open.queued.take());
-            let is_other_shape =
-                before.is_some_and(|before| open.sent.as_ref().is_none_or(|sent| sent.shape != before.shape));
-            open.numbering.send(name, open.copies.of(name) + open.in_doubt.of(name) > 0, is_other_shape);
-            open.copies.add(name, 1);
-            self.deliveries += 1;
-            open.sent_at = self.deliveries;
-            if self.limits.is_passing {
-                self.leave_only(Some(name), delivery.position, Indexes::These(Arc::default()));
+            open.numbering.send(delivery.counted.clone());
+            if let Some(deferred) = &mut open.deferred {
+                deferred.in_order_at = is_in_order.then_some(by).or(deferred.in_order_at);
+                if open.times_sent == 0 {
+                    deferred.first_sent_after = highest.filter(|highest| !is_alias(*highest));
+                }
             }
+            open.times_sent += 1;
+        }
+        seat.received.highest = highest.into_iter().chain([part.id()]).max_by_key(|id| client_order(*id));
+        if self.limits.is_passing {
+            self.finish(part);
+        } else if seat.is_reader && seat.batches != PartialBatches::Rewritten {
+            self.finish_oldest_of_reader(part);
         }
         Ok(Some(delivery))
     }
 
-    /// An entry was sent in another shape than was meant.
-    pub(crate) fn lose_numbering(&mut self, position: Position) {
-        if let Some(open) = self.open.get_mut(&position) {
-            open.numbering = Numbering::lost();
+    /// Bounds what a reader leaves open; `newest` has just been sent to it.
+    fn finish_oldest_of_reader(&mut self, newest: Part) {
+        while self.open.len() > MAX_READER_PARTS || self.open_messages > MAX_READER_MESSAGES {
+            let is_sent = |open: &Open| matches!(open.place, Place::Out { queued: false, .. });
+            let Some((&oldest, _)) = self.open.range(..newest).find(|(_, open)| is_sent(open)) else { break };
+            self.finish(oldest);
         }
     }
 
     /// Takes back what is out at a consumer; always everything where one gets it all, so that its order is kept.
-    pub(crate) fn redeliver(&mut self, seat: u64, positions: Option<&[Position]>) {
-        let shared = self.is_shared();
-        let positions: Vec<Position> = match (positions, self.seats.get(&seat)) {
+    pub(crate) fn redeliver(&mut self, seat: u64, ids: Option<&[Position]>) {
+        let parts: Vec<Part> = match (ids, self.seats.get(&seat)) {
             (_, None) => return,
-            (Some(these), Some(seat)) if shared => {
-                these.iter().filter(|position| seat.out.contains(position)).copied().collect()
+            (Some(ids), Some(seat)) if self.is_shared() => {
+                ids.iter().filter_map(|id| self.find(*id)).filter(|part| seat.out.contains(part)).collect()
             }
             (_, Some(seat)) => seat.out.iter().copied().collect(),
         };
-        for position in positions {
-            self.take_back(position, true);
+        for part in parts {
+            self.take_back(part, true);
         }
     }
 
@@ -132,12 +155,12 @@ impl Window {
         self.redeliver(id, None);
     }
 
-    pub(super) fn take_back(&mut self, position: Position, asked: bool) {
-        let Some(open) = self.open.get_mut(&position) else { return };
+    pub(super) fn take_back(&mut self, part: Part, asked: bool) {
+        let Some(open) = self.open.get_mut(&part) else { return };
         let Place::Out { queued, .. } = open.place else { return };
         if asked && !queued {
             open.redeliveries += 1;
         }
-        self.put(position, Place::Ready);
+        self.put(part, Place::Ready);
     }
 }

@@ -1,18 +1,18 @@
-//! What is known of one entry, from the read on until it is done.
+//! What is known of one part of an entry, from the read on until it is done.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 use weir_filter::FilterVersion;
 use weir_store::{Position, StoredEntry};
 
 use super::super::aside::Cause;
 use super::super::joining::Rest;
+use super::super::parcel::{Forms, Parcel};
+use super::super::part::Part;
 use super::super::seat::Who;
-use super::copies::Copies;
 use super::numbering::Numbering;
 use crate::budget::Held;
 use crate::opened::Opened;
@@ -38,11 +38,21 @@ impl Indexes {
         matches!(self, Self::These(these) if these.is_empty())
     }
 
-    pub(super) fn contains(&self, index: u32) -> bool {
+    pub(crate) fn contains(&self, index: u32) -> bool {
         match self {
             Self::All => true,
             Self::These(these) => these.binary_search(&index).is_ok(),
         }
+    }
+
+    /// The indexes, ascending, in an entry of `all` messages.
+    pub(crate) fn iter(&self, all: u32) -> impl Iterator<Item = u32> {
+        (0..self.count(all)).filter_map(|nth| self.original(nth))
+    }
+
+    /// For each of `all` messages, whether it is among these.
+    pub(crate) fn flags(&self, all: usize) -> Vec<bool> {
+        (0..).take(all).map(|index| self.contains(index)).collect()
     }
 
     /// The index in what is stored of the `nth` message of an entry cut to these.
@@ -56,6 +66,7 @@ impl Indexes {
 
 /// An entry that was read, and what is to be made of it.
 pub(crate) struct Task {
+    pub part: Part,
     pub entry: StoredEntry,
     /// It, if it was opened ahead, or need not be.
     pub opened: Option<Opened>,
@@ -69,8 +80,8 @@ pub(crate) struct Task {
     pub offered: Offered,
     /// What is judged with it.
     pub rest: Rest,
-    /// The shape in which clients have it; what is left of it goes out in the same, if it need not be judged.
-    pub shape: Option<Indexes>,
+    /// How to prepare it if not all of its messages are delivered.
+    pub forms: Forms,
     /// None of its messages goes past one that waits: consumers share by key.
     pub keeps_order: bool,
 }
@@ -82,6 +93,7 @@ impl Task {
         let broke_before = (0..entry.messages).collect();
         let (want, offered) = (Want::Judge(these), Offered::default());
         Self {
+            part: Part::of(entry.position),
             entry,
             opened: None,
             previous: None,
@@ -90,7 +102,7 @@ impl Task {
             was_judged: true,
             offered,
             rest,
-            shape: None,
+            forms: Forms::default(),
             keeps_order: false,
         }
     }
@@ -117,7 +129,7 @@ pub(crate) enum Want {
 /// What has become of a [`Task`].
 #[derive(Clone, Debug)]
 pub(crate) struct Judged {
-    pub position: Position,
+    pub part: Part,
     pub previous: Option<Position>,
     /// How many messages are stored.
     pub messages: u32,
@@ -130,34 +142,6 @@ pub(crate) struct Judged {
     pub is_early: bool,
     /// The verdict is about this consumer, and no other.
     pub only_for: Option<u64>,
-}
-
-/// Bytes for a consumer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Parcel {
-    pub bytes: Bytes,
-    /// How many messages are in `bytes`.
-    pub messages: u32,
-    /// Which ones are in `bytes`.
-    pub shape: Indexes,
-    /// Which ones of those are accepted and not acknowledged. Others are there for want of a way to cut the entry, or since
-    /// clients have it so.
-    pub accepted: Indexes,
-    /// It could not be cut.
-    pub is_uncut: bool,
-}
-
-impl Parcel {
-    /// Where in `bytes` the accepted messages lie, if there are others.
-    pub(super) fn left(&self) -> Option<Arc<[u32]>> {
-        if self.shape == self.accepted {
-            return None;
-        }
-        let left = (0..self.messages)
-            .filter(|nth| self.shape.original(*nth).is_some_and(|index| self.accepted.contains(index)));
-        let left: Arc<[u32]> = left.collect();
-        (left.len() < self.messages as usize).then_some(left)
-    }
 }
 
 /// A parcel that no consumer has taken yet, and what it takes of a connection's share.
@@ -200,33 +184,35 @@ pub(super) enum Place {
     Waiting(Instant),
 }
 
+/// A part that is not done. Its messages are all accepted (`left`) or all to be evaluated again (`waiting`).
 #[derive(Debug)]
 pub(super) struct Open {
     pub previous: Option<Position>,
+    /// The number of messages in the stored entry.
     pub messages: u32,
     pub redeliveries: u32,
     pub place: Place,
     /// Accepted and not acknowledged.
     pub left: Indexes,
     pub waiting: Vec<Waiting>,
-    /// The shape in which it was last sent.
-    pub sent: Option<Sent>,
-    /// The shape in which it stands in a consumer's queue.
-    pub queued: Option<Sent>,
-    /// What clients mean by an index.
+    /// How often this process has sent it.
+    pub times_sent: u32,
     pub numbering: Numbering,
-    /// The number of the delivery that was sent last.
-    pub sent_at: u64,
-    /// A first part is done.
-    pub is_later_part: bool,
-    /// How often what is out, or will be, has been sent.
-    pub copies: Copies,
-    /// Copies of earlier parts that may still be acknowledged.
-    pub in_doubt: Copies,
-    /// The client that has it passes over it: see [`Window::cumulative`].
-    pub passed_over: bool,
+    /// A filter may have removed messages from it: it is masked or rewritten even after an unbinding.
+    pub is_reduced: bool,
+    /// Set once later entries may have been delivered before it.
+    pub deferred: Option<Deferred>,
     /// The consumers that a filter did not want to have it, since all were asked.
     pub declined: BTreeSet<u64>,
+}
+
+/// What cumulative acknowledgements need to know of a part that later entries may have overtaken.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Deferred {
+    /// The consumer ([`Received::by`](super::Received::by)) that received it before any higher id, and so cannot have dropped it.
+    pub in_order_at: Option<u64>,
+    /// The highest id that its consumer had received when it was first sent.
+    pub first_sent_after: Option<Position>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -243,69 +229,82 @@ pub(super) struct Waiting {
     pub was_withheld: bool,
     /// A filter has had it.
     pub was_judged: bool,
+    /// It waits for the delay that its producer set.
+    pub is_delayed: bool,
 }
 
 impl Waiting {
     /// One that no filter has had.
     pub(super) fn new(index: u32, until: Instant) -> Self {
-        Self { index, until, broke: 0, tries: 0, since: 0, was_withheld: false, was_judged: false }
+        Self {
+            index,
+            until,
+            broke: 0,
+            tries: 0,
+            since: 0,
+            was_withheld: false,
+            was_judged: false,
+            is_delayed: false,
+        }
     }
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Sent {
-    pub shape: Indexes,
-    pub messages: u32,
 }
 
 impl Open {
-    /// What is to be judged now, ascending. Of messages that a client has had, and of others, not in one go: they were not
-    /// redelivered as often.
+    /// A part that is being read, and has no messages yet.
+    pub(super) fn new(previous: Option<Position>, messages: u32, numbering: Numbering) -> Self {
+        Self {
+            previous,
+            messages,
+            redeliveries: 0,
+            place: Place::Busy,
+            left: Indexes::These(Arc::default()),
+            waiting: Vec::new(),
+            times_sent: 0,
+            numbering,
+            is_reduced: false,
+            deferred: None,
+            declined: BTreeSet::new(),
+        }
+    }
+
+    /// The indexes of its messages, ascending.
+    pub(super) fn indexes(&self) -> Vec<u32> {
+        let waiting = self.waiting.iter().map(|waiting| waiting.index);
+        let mut indexes: Vec<u32> = self.left.iter(self.messages).chain(waiting).collect();
+        indexes.sort_unstable();
+        indexes
+    }
+
+    pub(super) fn contains(&self, index: u32) -> bool {
+        self.left.contains(index) || self.waiting.iter().any(|waiting| waiting.index == index)
+    }
+
+    /// What is to be evaluated now, ascending.
     pub(super) fn due(&self, now: Instant) -> Vec<u32> {
-        let due = self.waiting.iter().filter(|waiting| waiting.until <= now).map(|waiting| waiting.index);
-        let (mut seen, mut new): (Vec<u32>, Vec<u32>) = due.partition(|index| self.was_sent(*index));
-        let due = if seen.is_empty() { &mut new } else { &mut seen };
+        let due = self.waiting.iter().filter(|waiting| waiting.until <= now);
+        let mut due: Vec<u32> = due.map(|waiting| waiting.index).collect();
         due.sort_unstable();
-        std::mem::take(due)
+        due
     }
 
-    /// The shape in which it was sent, if that has been one and has all that is left.
-    pub(super) fn shape_for_the_rest(&self) -> Option<Indexes> {
-        let sent = self.sent.as_ref().filter(|_| self.numbering.is_one())?;
-        let mut left = (0..self.messages).filter(|index| self.left.contains(*index));
-        left.all(|index| sent.shape.contains(index)).then(|| sent.shape.clone())
-    }
-
-    /// Whether it was among what was sent last.
-    pub(super) fn was_sent(&self, index: u32) -> bool {
-        self.sent.as_ref().is_some_and(|sent| sent.shape.contains(index))
+    /// When the first of its waiting messages is due.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.waiting.iter().map(|waiting| waiting.until).min()
     }
 
     /// Whether something that was to be judged is neither accepted nor waiting any more.
     pub(super) fn has_lost_some_of(&self, want: &Want) -> bool {
-        let Want::Judge(Indexes::These(these)) = want else { return false };
-        let waiting: BTreeSet<u32> = self.waiting.iter().map(|waiting| waiting.index).collect();
-        !these.iter().all(|index| self.left.contains(*index) || waiting.contains(index))
-    }
-
-    /// These are accepted, and no others.
-    pub(super) fn accept(&mut self, accepted: Option<&Indexes>) {
-        self.left = accepted.cloned().unwrap_or(Indexes::These(Arc::default()));
-        let Some(sent) = &self.sent else { return };
-        let knows = |index: u32| sent.shape.contains(index);
-        let left = || (0..self.messages).filter(|index| self.left.contains(*index));
-        if !self.left.is_empty() && !left().any(knows) {
-            // It was others that were asked for again.
-            self.redeliveries = 0;
-        }
-        if self.copies.count() > 0 && !left().all(knows) {
-            // Who acknowledges a copy that was sent before has not seen all of them.
-            self.in_doubt.take(&mut self.copies);
-            self.is_later_part = true;
-        }
+        let Want::Judge(wanted) = want else { return false };
+        let indexes = self.indexes();
+        !wanted.iter(self.messages).all(|index| indexes.binary_search(&index).is_ok())
     }
 
     pub(super) fn left(&self) -> u64 {
         u64::from(self.left.count(self.messages))
+    }
+
+    /// The number of its messages.
+    pub(super) fn len(&self) -> u64 {
+        self.left() + self.waiting.len() as u64
     }
 }

@@ -17,6 +17,8 @@ use std::ops::RangeInclusive;
 
 use weir_store::Position;
 
+use super::Part;
+
 /// The hash of a key, in Pulsar's 65,536 slots. The host computes it.
 pub type KeyHash = u16;
 
@@ -30,17 +32,17 @@ const PLACES: u32 = 100;
 #[derive(Default)]
 pub(super) struct Keys {
     owners: Owners,
-    /// The keys of entries that were read and have not been taken up.
+    /// The keys of entries that were read last.
     read: BTreeMap<Position, KeyHash>,
     /// The keys of open entries.
-    known: BTreeMap<Position, KeyHash>,
+    known: BTreeMap<Part, KeyHash>,
     /// Open entries that came back without being read (from quarantine): their keys are learned as they are.
-    unknown: BTreeSet<Position>,
+    unknown: BTreeSet<Part>,
     /// Open entries that go where those before them went: a message came in pieces.
-    staying: BTreeSet<Position>,
+    staying: BTreeSet<Part>,
     lines: HashMap<KeyHash, Line>,
     /// By consumer: the entries that may go to it next, one of each of its lines.
-    fronts: BTreeMap<u64, BTreeSet<Position>>,
+    fronts: BTreeMap<u64, BTreeSet<Part>>,
 }
 
 #[derive(Default)]
@@ -53,14 +55,14 @@ struct Owners {
 #[derive(Default)]
 struct Line {
     /// Those that no consumer has.
-    waiting: BTreeSet<Position>,
+    waiting: BTreeSet<Part>,
     /// Those of them that wait for nothing but a consumer.
-    parked: BTreeSet<Position>,
+    parked: BTreeSet<Part>,
     /// How many are out, all at one consumer, and at which.
     out: usize,
     at: u64,
     /// What `fronts` has of this line.
-    front: Option<(u64, Position)>,
+    front: Option<(u64, Part)>,
 }
 
 impl Owners {
@@ -120,93 +122,94 @@ impl Keys {
         self.read = keys;
     }
 
-    /// An entry that was read is open now.
-    pub(super) fn open(&mut self, position: Position) {
-        let key = self.read.remove(&position).unwrap_or_default();
-        self.unknown.remove(&position);
-        self.known.insert(position, key);
-        self.change(position, |line| {
-            line.waiting.insert(position);
+    /// A part of an entry that was read is open now.
+    pub(super) fn open(&mut self, part: Part) {
+        self.enter(part, self.read.get(&part.position).copied().unwrap_or_default());
+    }
+
+    /// A part is open now that has the key of another.
+    pub(super) fn open_beside(&mut self, part: Part, other: Part) {
+        self.enter(part, self.known.get(&other).copied().unwrap_or_default());
+    }
+
+    fn enter(&mut self, part: Part, key: KeyHash) {
+        self.unknown.remove(&part);
+        self.known.insert(part, key);
+        self.change(part, |line| {
+            line.waiting.insert(part);
         });
     }
 
     /// An open entry waits for a consumer.
-    pub(super) fn park(&mut self, position: Position) {
-        if !self.known.contains_key(&position) {
-            self.unknown.insert(position);
+    pub(super) fn park(&mut self, part: Part) {
+        if !self.known.contains_key(&part) {
+            self.unknown.insert(part);
         }
-        self.change(position, |line| {
-            line.waiting.insert(position);
-            line.parked.insert(position);
+        self.change(part, |line| {
+            line.waiting.insert(part);
+            line.parked.insert(part);
         });
     }
 
     /// Those that are to be read for their keys, whoever gets them.
-    pub(super) fn unknown(&self) -> &BTreeSet<Position> {
+    pub(super) fn unknown(&self) -> &BTreeSet<Part> {
         &self.unknown
     }
 
     /// An open entry is read once more.
-    pub(super) fn learn(&mut self, position: Position) {
-        if self.unknown.contains(&position) {
-            self.open(position);
+    pub(super) fn learn(&mut self, part: Part) {
+        if self.unknown.contains(&part) {
+            self.open(part);
         }
     }
 
     /// Its producer does not want it delivered yet: others of its key go past it.
-    pub(super) fn step_aside(&mut self, position: Position) {
-        self.change(position, |line| {
-            line.waiting.remove(&position);
+    pub(super) fn step_aside(&mut self, part: Part) {
+        self.change(part, |line| {
+            line.waiting.remove(&part);
         });
     }
 
     /// It goes to the consumer that has what lies before it, whoever owns the key by then.
-    pub(super) fn stay(&mut self, position: Position) {
-        self.staying.insert(position);
-        self.change(position, |_| {});
+    pub(super) fn stay(&mut self, part: Part) {
+        self.staying.insert(part);
+        self.change(part, |_| {});
     }
 
     /// It does not: it is being read, or waits for something else.
-    pub(super) fn unpark(&mut self, position: Position) {
-        self.change(position, |line| {
-            line.parked.remove(&position);
+    pub(super) fn unpark(&mut self, part: Part) {
+        self.change(part, |line| {
+            line.parked.remove(&part);
         });
     }
 
     /// A consumer gets it.
-    pub(super) fn send(&mut self, position: Position, seat: u64) {
-        self.change(position, |line| {
-            line.parked.remove(&position);
-            line.waiting.remove(&position);
+    pub(super) fn send(&mut self, part: Part, seat: u64) {
+        self.change(part, |line| {
+            line.parked.remove(&part);
+            line.waiting.remove(&part);
             line.out += 1;
             line.at = seat;
         });
     }
 
-    /// A part of one that was sent still waits: those behind it do, too.
-    pub(super) fn hold_up(&mut self, position: Position) {
-        self.change(position, |line| {
-            line.waiting.insert(position);
-        });
-    }
-
     /// The consumer has it no more.
-    pub(super) fn take_back(&mut self, position: Position) {
-        self.change(position, |line| {
-            line.waiting.insert(position);
+    pub(super) fn take_back(&mut self, part: Part) {
+        self.change(part, |line| {
+            line.waiting.insert(part);
             line.out -= 1;
         });
     }
 
     /// It is done, and at no consumer.
-    pub(super) fn finish(&mut self, position: Position) {
-        self.change(position, |line| {
-            line.parked.remove(&position);
-            line.waiting.remove(&position);
+    pub(super) fn finish(&mut self, part: Part) {
+        self.change(part, |line| {
+            line.parked.remove(&part);
+            line.waiting.remove(&part);
         });
-        self.unknown.remove(&position);
-        self.staying.remove(&position);
-        if let Some(key) = self.known.remove(&position)
+        self.unknown.remove(&part);
+        self.staying.remove(&part);
+        if let Some(key) = self.known.remove(&part)
             && self.lines.get(&key).is_some_and(Line::is_over)
         {
             self.lines.remove(&key);
@@ -214,30 +217,30 @@ impl Keys {
     }
 
     /// Who gets the entries of its key from now on; nobody, if nobody named it.
-    pub(super) fn owner_of(&self, position: Position) -> Option<u64> {
-        let key = self.read.get(&position).or_else(|| self.known.get(&position)).copied();
+    pub(super) fn owner_of(&self, part: Part) -> Option<u64> {
+        let key = self.read.get(&part.position).or_else(|| self.known.get(&part)).copied();
         self.owners.of(key.unwrap_or_default())
     }
 
-    /// The first entry of the same key that no consumer has, or not all of.
-    pub(super) fn first_in_line(&self, position: Position) -> Option<Position> {
-        self.lines.get(self.known.get(&position)?)?.waiting.first().copied()
+    /// The first entry of the same key that no consumer has.
+    pub(super) fn first_in_line(&self, part: Part) -> Option<Part> {
+        self.lines.get(self.known.get(&part)?)?.waiting.first().copied()
     }
 
     /// What may go to a consumer next.
-    pub(super) fn next_for(&self, seat: u64) -> Option<Position> {
+    pub(super) fn next_for(&self, seat: u64) -> Option<Part> {
         self.fronts.get(&seat)?.first().copied()
     }
 
     /// What waits for a consumer, in order, and behind each entry what follows it in its line.
-    pub(super) fn waiting_for(&self, seat: u64) -> impl Iterator<Item = Position> + '_ {
+    pub(super) fn waiting_for(&self, seat: u64) -> impl Iterator<Item = Part> + '_ {
         let lines = self.fronts.get(&seat).into_iter().flatten();
         let lines = lines.filter_map(|front| self.lines.get(self.known.get(front)?));
         lines.flat_map(|line| line.parked.iter().copied())
     }
 
-    fn change(&mut self, position: Position, change: impl FnOnce(&mut Line)) {
-        let Some(key) = self.known.get(&position).copied() else { return };
+    fn change(&mut self, part: Part, change: impl FnOnce(&mut Line)) {
+        let Some(key) = self.known.get(&part).copied() else { return };
         change(self.lines.entry(key).or_default());
         self.settle(key);
     }
@@ -260,13 +263,13 @@ impl Keys {
         if front == line.front {
             return;
         }
-        if let Some((seat, position)) = std::mem::replace(&mut line.front, front)
+        if let Some((seat, part)) = std::mem::replace(&mut line.front, front)
             && let Some(fronts) = self.fronts.get_mut(&seat)
         {
-            fronts.remove(&position);
+            fronts.remove(&part);
         }
-        if let Some((seat, position)) = front {
-            self.fronts.entry(seat).or_default().insert(position);
+        if let Some((seat, part)) = front {
+            self.fronts.entry(seat).or_default().insert(part);
         }
     }
 }
@@ -275,15 +278,15 @@ impl Keys {
 mod tests {
     use super::*;
 
-    const fn at(entry: u64) -> Position {
-        Position { ledger: 1, entry }
+    const fn at(entry: u64) -> Part {
+        Part::of(Position { ledger: 1, entry })
     }
 
     /// Keys of which entries 0, 1, 2, … have these, all of them waiting for a consumer.
     fn keys(of: &[KeyHash], seats: &[(u64, KeyRanges)]) -> Keys {
         let mut keys = Keys::default();
         seats.iter().for_each(|(seat, ranges)| keys.sit(*seat, Some(ranges)));
-        keys.note((0..).map(at).zip(of.iter().copied()).collect());
+        keys.note((0..).map(|entry| at(entry).position).zip(of.iter().copied()).collect());
         for position in (0..of.len() as u64).map(at) {
             keys.open(position);
             keys.park(position);

@@ -1,66 +1,86 @@
-//! Which message of a batch a client means by an index.
+//! Batch index numbering: which messages an index acknowledgement means.
 //!
-//! A client counts in what it was sent. A batch may be cut to what is accepted, and to other messages the next time: so an
-//! index says something only if its client cannot have had the batch in another shape. If it may have, an acknowledgement
-//! of some of its messages is left aside, and those may come again; one of all is as good as ever.
-//!
-//! Who acknowledges by index on this connection is sent what is left of a batch in the shape in which it had it, with marks
-//! (`ack_set`), so that this is rare. Others get the batch cut: they acknowledge what they see as one, and with marks never
-//! would.
+//! Stored and masked batches have the producer's indexes; a rewritten batch counts only the messages in it. An
+//! acknowledgement does not say which delivery it answers, so it is applied only if a single reading is possible.
 
-use super::NameHash;
+use super::super::Ack;
+use super::Indexes;
 
-/// See the file's head.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Numbering {
-    /// It was sent in several shapes.
-    is_mixed: bool,
-    /// It was sent before we knew of it, in a shape that nobody knows.
-    is_lost: bool,
-    /// Who was sent it last.
-    at: NameHash,
-    /// That one had it before.
-    had_it: bool,
+/// The indexes under which clients may hold a part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Numbering {
+    Unsent,
+    /// Every delivery counted these messages. [`Indexes::All`] is the producer's numbering.
+    Only(Indexes),
+    /// Deliveries counted differently, or it is not known how.
+    Mixed,
 }
 
 impl Numbering {
-    /// Of an entry that may have been sent in a shape that nobody knows.
-    pub(super) fn lost() -> Self {
-        Self { is_lost: true, ..Self::default() }
+    /// Records a delivery that counts these messages.
+    pub(super) fn send(&mut self, counted: Indexes) {
+        *self = match self {
+            Self::Unsent => Self::Only(counted),
+            Self::Only(before) if *before == counted => return,
+            Self::Only(_) | Self::Mixed => Self::Mixed,
+        };
     }
 
-    /// It is sent to somebody; `had_it`: who had it before.
-    pub(super) fn send(&mut self, to: NameHash, had_it: bool, is_other_shape: bool) {
-        self.is_mixed |= is_other_shape;
-        (self.at, self.had_it) = (to, had_it);
+    /// Whether a client may hold it rewritten.
+    pub(super) fn may_be_rewritten(&self) -> bool {
+        !matches!(self, Self::Unsent | Self::Only(Indexes::All))
     }
 
-    /// Whether an index means the same message to everybody.
-    pub(super) fn is_one(&self) -> bool {
-        !self.is_mixed && !self.is_lost
-    }
-
-    /// Whether an index of this client is one of the shape that was sent last.
-    pub(super) fn is_known_to(&self, by: NameHash) -> bool {
-        self.is_one() || (!self.is_lost && by == self.at && !self.had_it)
+    /// The producer's indexes of the messages that an index acknowledgement leaves unacknowledged, ascending. `None` if
+    /// its numbering is not certain. `messages` is the size of the stored batch.
+    pub(super) fn unacknowledged(&self, ack: &Ack, messages: u32) -> Option<Vec<u32>> {
+        let unacked = ack.unacked.as_deref()?;
+        let slots = ack.batch_size.max(unacked.iter().max().map(|last| last.saturating_add(1)))?;
+        let counted = match self {
+            // A rewritten batch is shorter than the stored one.
+            _ if slots >= messages => &Indexes::All,
+            Self::Unsent => &Indexes::All,
+            Self::Only(counted) => counted,
+            Self::Mixed => return None,
+        };
+        let size = counted.count(messages);
+        if slots < messages && (slots > size || ack.batch_size.is_some_and(|claimed| claimed != size)) {
+            return None;
+        }
+        let mut left: Vec<u32> = unacked.iter().filter_map(|nth| counted.original(*nth)).collect();
+        left.sort_unstable();
+        Some(left)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use weir_store::Position;
+
     use super::*;
 
     #[test]
-    fn an_index_counts_if_it_can_mean_one_message_only() {
-        let [a, b, c] = ["a", "b", "c"].map(NameHash::of);
-        let mut numbering = Numbering::default();
-        numbering.send(a, false, false);
-        numbering.send(b, false, false);
-        assert!(numbering.is_known_to(a) && numbering.is_known_to(b));
-        numbering.send(b, true, true);
-        assert!(!numbering.is_known_to(a) && !numbering.is_known_to(b));
-        numbering.send(c, false, false);
-        assert!(numbering.is_known_to(c) && !numbering.is_known_to(b));
-        assert!(!Numbering::lost().is_known_to(a));
+    fn an_index_counts_only_if_it_has_one_meaning() {
+        let odd = || Indexes::These([1, 3, 5].into());
+        let sent = |deliveries: Vec<Indexes>| {
+            let mut numbering = Numbering::Unsent;
+            deliveries.into_iter().for_each(|counted| numbering.send(counted));
+            numbering
+        };
+        for (deliveries, unacked, batch_size, expected) in [
+            (vec![Indexes::All, Indexes::All], vec![1, 2], None, Some(vec![1, 2])),
+            (vec![Indexes::All], vec![1, 2], Some(3), None),
+            (vec![odd(), odd()], vec![1, 2], None, Some(vec![3, 5])),
+            (vec![odd()], vec![1, 2], Some(3), Some(vec![3, 5])),
+            (vec![odd()], vec![1, 3], None, None),
+            (vec![odd()], vec![1, 5], None, Some(vec![1, 5])),
+            (vec![odd(), Indexes::All], vec![1, 2], None, None),
+            (vec![odd(), Indexes::All], vec![1, 2], Some(6), Some(vec![1, 2])),
+            (vec![Indexes::All, odd()], vec![1, 6], None, Some(vec![1, 6])),
+        ] {
+            let numbering = sent(deliveries);
+            let ack = Ack { position: Position { ledger: 0, entry: 0 }, unacked: Some(unacked), batch_size };
+            assert_eq!(numbering.unacknowledged(&ack, 6), expected, "{ack:?} after {numbering:?}");
+        }
     }
 }

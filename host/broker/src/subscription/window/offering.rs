@@ -14,12 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_store::Position;
 
 use super::super::judging;
 use super::super::seat::Seat;
 use super::pieces::Turn;
-use super::{Judged, Limits, Open, Place, SubscriptionType, Task, Wait, Waiting, Want, Window};
+use super::{Judged, Limits, Open, Part, Place, SubscriptionType, Task, Wait, Waiting, Want, Window};
 use crate::budget::Share;
 
 /// So long waits what only those may have who can take nothing now. Longer, the more do: they are read again each time.
@@ -41,15 +40,17 @@ impl Window {
         let pause = PAUSE * u32::try_from(1 + self.rescheduled / PAUSE_FOR_EACH).unwrap_or(u32::MAX);
         let (mut offered, mut to_nobody) = (Vec::with_capacity(tasks.len()), Vec::new());
         for mut task in std::mem::take(tasks) {
-            let position = task.entry.position;
-            let to = match (self.turn(position), &self.keys) {
+            let part = task.part;
+            let to = match (self.turn(part), &self.keys) {
                 (Turn::Of(id), _) => self.seats.get(&id).map(|seat| (id, seat)),
-                (_, Some(keys)) => keys.owner_of(position).and_then(|id| Some((id, self.seats.get(&id)?))),
+                (_, Some(keys)) => keys.owner_of(part).and_then(|id| Some((id, self.seats.get(&id)?))),
                 _ if takers.is_empty() => break,
                 (_, None) => {
-                    let open = self.open.get(&position).filter(|open| self.is_for_some(open));
+                    let open = self.open.get(&part).filter(|open| self.is_for_some(open));
                     let may_have = |id: &u64| open.is_none_or(|open| !open.declined.contains(id));
-                    takers.iter().position(|(id, ..)| may_have(id)).map(|next| {
+                    let next = takers.iter().enumerate().filter(|(_, (id, ..))| may_have(id));
+                    let next = next.min_by_key(|(_, (_, seat, _))| seat.priority).map(|(nth, _)| nth);
+                    next.map(|next| {
                         let (id, seat, left) = takers.remove(next);
                         let left = left - i64::from(task.entry.messages);
                         takers.extend((is_alone || left > 0).then_some((id, seat, left)));
@@ -91,8 +92,8 @@ impl Window {
             let takes = |id| takers.iter().any(|(it, seat, room)| *it == id && (*room || is_charged(seat)));
             prepared.only_for.is_some_and(|id| !takes(id))
         });
-        let others: Vec<Position> = others.map(|(position, _)| *position).collect();
-        others.into_iter().for_each(|position| self.put(position, Place::Ready));
+        let others: Vec<Part> = others.map(|(part, _)| *part).collect();
+        others.into_iter().for_each(|part| self.put(part, Place::Ready));
     }
 
     /// Another consumer has come: it is offered what the others were not to have.
@@ -101,7 +102,7 @@ impl Window {
             return;
         }
         let (now, mut waiting) = (Instant::now(), Vec::new());
-        for (position, open) in &mut self.open {
+        for (part, open) in &mut self.open {
             if !open.declined.is_empty() && matches!(open.place, Place::Waiting(_)) {
                 // By key, none goes past one that a filter broke on.
                 for one in open.waiting.iter_mut().filter(|one| one.broke == 0 || self.keys.is_some()) {
@@ -109,10 +110,10 @@ impl Window {
                     one.tries = one.tries.saturating_sub(u32::from(one.until > now));
                     one.until = now;
                 }
-                waiting.push(*position);
+                waiting.push(*part);
             }
         }
-        waiting.into_iter().for_each(|position| self.put(position, Place::Ready));
+        waiting.into_iter().for_each(|part| self.put(part, Place::Ready));
     }
 }
 

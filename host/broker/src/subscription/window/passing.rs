@@ -15,13 +15,13 @@ impl Window {
     pub(crate) fn pass_by(&mut self, last: Option<Position>) -> (u64, Option<Position>) {
         let read_to = self.frontier;
         let (mut messages, mut passed) = (0, Vec::new());
-        for (position, open) in &self.open {
+        for (part, open) in &self.open {
             if matches!(open.place, Place::Ready | Place::Prepared) {
-                messages += open.left() + open.waiting.len() as u64;
-                passed.push(*position);
+                messages += open.len();
+                passed.push(*part);
             }
         }
-        passed.into_iter().for_each(|position| self.finish(position));
+        passed.into_iter().for_each(|part| self.finish(part));
         self.frontier = read_to.max(last);
         (messages, read_to)
     }

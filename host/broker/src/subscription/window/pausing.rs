@@ -77,14 +77,14 @@ impl Window {
     /// What filters put off, or broke on, is looked at now: others judge it, or none.
     pub(crate) fn look_again(&mut self, now: Instant) {
         let mut due = Vec::new();
-        for (position, open) in &mut self.open {
+        for (part, open) in &mut self.open {
             let mut by_filters = open.waiting.iter_mut().filter(|waiting| waiting.since > 0).peekable();
             if by_filters.peek().is_some() && matches!(open.place, Place::Waiting(_)) {
-                due.push(*position);
+                due.push(*part);
             }
             by_filters.for_each(|waiting| waiting.until = waiting.until.min(now));
         }
-        due.into_iter().for_each(|position| self.put(position, Place::Ready));
+        due.into_iter().for_each(|part| self.put(part, Place::Ready));
     }
 
     /// Delivery goes on.

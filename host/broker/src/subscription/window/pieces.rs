@@ -14,7 +14,7 @@ use weir_store::Position;
 use super::super::aside::Cause;
 use super::super::judging;
 use super::super::seat::Seat;
-use super::{Judged, Open, Place, Task, Wait, Want, Window};
+use super::{Judged, Open, Part, Place, Task, Wait, Want, Window};
 use crate::decoder::{MessageHash, Piece};
 
 /// Of so many messages whose last piece has not come yet it is known what was said; of one more, the oldest is forgotten.
@@ -131,7 +131,7 @@ impl Window {
     pub(crate) fn note_pieces(&mut self, read: BTreeMap<Position, Piece>) {
         self.pieces.read = read;
         // Of entries that are read once more, it may not have been known.
-        let is_open = |position: &&Position| self.open.contains_key(position);
+        let is_open = |position: &&Position| self.open.contains_key(&Part::of(**position));
         let open: Vec<Position> = self.pieces.read.keys().filter(is_open).copied().collect();
         for position in open {
             if self.pieces.open.contains_key(&position) {
@@ -190,26 +190,31 @@ impl Window {
         if let Some((_, said)) = self.pieces.said.iter().find(|(other, _)| *other == message) {
             return Some(said.clone());
         }
-        let open = self.open.get(&self.pieces.messages.get(&message)?.first?)?;
+        let open = self.open.get(&Part::of(self.pieces.messages.get(&message)?.first?))?;
         if !open.left.is_empty() {
             return Some(Said::Accepted);
         }
-        open.waiting.iter().map(|waiting| waiting.until).min().map(Said::Later)
+        open.next_due().map(Said::Later)
+    }
+
+    /// The other open pieces of the same message. A piece holds one message, so it has no aliased parts.
+    fn other_pieces(&self, part: Part) -> impl Iterator<Item = Part> {
+        self.pieces.others(part.position).map(Part::of)
     }
 
     /// The first piece of a message goes to nobody now: nor do those that were to follow it.
-    pub(super) fn recall_later(&mut self, position: Position) {
-        let is_prepared = |other: &Position| *other > position && self.prepared.contains_key(other);
-        let later: Vec<Position> = self.pieces.others(position).filter(is_prepared).collect();
+    pub(super) fn recall_later(&mut self, part: Part) {
+        let is_prepared = |other: &Part| *other > part && self.prepared.contains_key(other);
+        let later: Vec<Part> = self.other_pieces(part).filter(is_prepared).collect();
         later.into_iter().for_each(|other| self.put(other, Place::Ready));
     }
 
     /// A piece has been judged again, maybe before its time: if it waits no more, nor do those behind it.
-    pub(super) fn wake_later(&mut self, position: Position, now: Instant) {
-        if self.open.get(&position).is_none_or(|open| !open.waiting.is_empty()) {
+    pub(super) fn wake_later(&mut self, part: Part, now: Instant) {
+        if self.open.get(&part).is_none_or(|open| !open.waiting.is_empty()) {
             return;
         }
-        let later: Vec<Position> = self.pieces.others(position).filter(|other| *other > position).collect();
+        let later: Vec<Part> = self.other_pieces(part).filter(|other| *other > part).collect();
         for other in later {
             if let Some(open @ Open { place: Place::Waiting(_), .. }) = self.open.get_mut(&other) {
                 open.waiting.iter_mut().for_each(|waiting| waiting.until = now);
@@ -218,13 +223,13 @@ impl Window {
         }
     }
 
-    /// Who may get an entry that was read.
-    pub(super) fn turn(&self, position: Position) -> Turn {
+    /// Who may get a part that was read.
+    pub(super) fn turn(&self, part: Part) -> Turn {
         let mut turn = Turn::Anybody;
-        for other in self.pieces.others(position) {
+        for other in self.other_pieces(part) {
             match self.open.get(&other).map(|open| open.place) {
                 Some(Place::Out { seat, .. }) => turn = Turn::Of(seat),
-                Some(_) if other < position => return Turn::Later,
+                Some(_) if other < part => return Turn::Later,
                 _ => {}
             }
         }
@@ -232,8 +237,8 @@ impl Window {
     }
 
     /// Whether it waits for a certain consumer, which can take nothing now.
-    pub(super) fn is_held(&self, position: Position) -> bool {
-        match self.turn(position) {
+    pub(super) fn is_held(&self, part: Part) -> bool {
+        match self.turn(part) {
             Turn::Anybody => false,
             Turn::Of(id) => {
                 let can_take = |seat: &Seat| seat.can_take(self.is_shared()) && seat.share.has_room();
@@ -243,8 +248,8 @@ impl Window {
         }
     }
 
-    /// The first entry that is to be read once more and may go out then.
-    pub(super) fn first_ready(&self) -> Option<Position> {
-        self.ready.iter().copied().find(|position| !self.is_held(*position))
+    /// The first part that is to be read once more and may go out then.
+    pub(super) fn first_ready(&self) -> Option<Part> {
+        self.ready.iter().copied().find(|part| !self.is_held(*part))
     }
 }

@@ -1,18 +1,13 @@
 //! What is set aside, let back in, or holds everything else up because it cannot be.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::SystemTime;
 
-use tokio::time::Instant;
 use weir_store::{MessagePlace, RowChanges};
 
 use super::super::aside::Aside;
-use super::super::cursor::before;
 use super::super::seat::millis;
-use super::copies::Copies;
 use super::numbering::Numbering;
-use super::{Indexes, Open, Place, Waiting, Window};
+use super::{Part, Waiting, Window};
 use crate::stats::PausedStats;
 
 /// With so many messages waiting to be judged again, nothing new is read.
@@ -41,24 +36,32 @@ impl Window {
         &self.aside
     }
 
-    /// Messages that are set aside, ascending, are to be judged again; with each, how many its entry holds.
-    pub(crate) fn release(&mut self, messages: &[(MessagePlace, u32)], now: Instant) {
+    /// Releases quarantined messages, given in ascending order with the size of their entries, for another evaluation.
+    ///
+    /// Messages of a batch get an alias, because clients may still acknowledge the batch's id for its other messages.
+    pub(crate) fn release(&mut self, messages: &[(MessagePlace, u32)]) {
         // No client has them, whatever it acknowledges to those after us.
         self.note_filters();
         self.note_kept_back();
-        self.version += 1;
+        self.need_written();
         let mut unread = Vec::new();
-        for (place, of) in messages {
-            self.aside.remove(*place, self.version);
-            if Some(place.position) > self.frontier {
-                unread.push((*place, *of));
-                self.released.insert(place.position);
-            } else {
-                self.reopen(*place, *of, now);
+        for of_entry in messages.chunk_by(|(one, _), (other, _)| one.position == other.position) {
+            of_entry.iter().for_each(|(place, _)| self.aside.remove(*place, self.version));
+            let (MessagePlace { position, index }, size) = of_entry[0];
+            let indexes: Vec<u32> = of_entry.iter().map(|(place, _)| place.index).collect();
+            let part = match size {
+                1 => Part::of(position),
+                _ => Part::new_aliased(position, index, self.limits.incarnation),
+            };
+            if Some(position) > self.frontier {
+                self.released.extend(part.alias.is_none().then_some(position));
+                unread.push((part, size, indexes));
+            } else if !self.open.contains_key(&part) {
+                self.open_for_evaluation(part, size, &indexes, Numbering::Unsent);
             }
         }
         if !unread.is_empty() {
-            self.resumed.reopen(&unread);
+            self.resumed.reopen(unread);
             // What is being read at this moment may have passed over them.
             self.epoch += 1;
         }
@@ -70,47 +73,6 @@ impl Window {
         for (place, _) in messages {
             self.aside.remove(*place, self.version);
         }
-    }
-
-    /// Opens a message of an entry that was read before.
-    fn reopen(&mut self, place: MessagePlace, messages: u32, now: Instant) {
-        let MessagePlace { position, index } = place;
-        let waiting = Waiting { was_judged: true, ..Waiting::new(index, now) };
-        if let Some(open) = self.open.get_mut(&position) {
-            let known = open.waiting.iter().any(|waiting| waiting.index == index);
-            if known || open.left.contains(index) {
-                return;
-            }
-            open.waiting.push(waiting);
-            let sleeps = matches!(open.place, Place::Waiting(_));
-            self.count_waiting(&[waiting], true);
-            if sleeps {
-                self.put(position, Place::Ready);
-            }
-            return;
-        }
-        let open = Open {
-            previous: before(position),
-            messages,
-            redeliveries: 0,
-            place: Place::Busy,
-            left: Indexes::These(Arc::default()),
-            waiting: vec![waiting],
-            sent: None,
-            queued: None,
-            numbering: Numbering::lost(),
-            sent_at: 0,
-            // The others of its entry are done.
-            is_later_part: true,
-            copies: Copies::default(),
-            in_doubt: Copies::default(),
-            passed_over: false,
-            declined: BTreeSet::new(),
-        };
-        self.open.insert(position, open);
-        self.open_messages += u64::from(messages);
-        self.count_waiting(&[waiting], true);
-        self.put(position, Place::Ready);
     }
 
     /// Notes whether withheld messages keep what is new from being read; gives back whether they do.

@@ -1,25 +1,19 @@
-//! What to read next, and what has become of it.
+//! What to read next, and what is to be made of it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_store::{MessagePlace, Position, StoredEntry};
+use weir_store::{CursorState, MessagePlace, Position, StoredEntry};
 
-use super::super::aside::Cause;
-use super::super::cursor::{Snapshot, next};
+use super::super::cursor::{Target, next};
 use super::super::joining::Rest;
-use super::super::seat::millis;
-use super::copies::Copies;
+use super::super::parcel::{Extent, Forms};
 use super::numbering::Numbering;
-use super::pieces::Said;
 use super::{
-    Began, Indexes, Judged, Keys, Limits, Offered, Open, Pause, Pieces, Place, Prepared, SentBefore,
-    SubscriptionType, Task, Wait, Waiting, Want, Window, Work, offering,
+    Began, Indexes, Keys, Offered, Open, Part, Pause, Pieces, Place, Prepared, SentBefore, Snapshot, Task,
+    Want, Window, Work,
 };
-use crate::budget::{Held, cost};
-use crate::stats::FilterStats;
 
 /// With so many entries open, nothing new is read until one is done. Pulsar:
 /// `maxUnackedMessagesPerSubscription`, 200,000.
@@ -36,20 +30,13 @@ const MAX_AHEAD: usize = 20_000;
 /// Who could take more if its connection had room is looked at again after this time.
 const ROOM_POLL: Duration = Duration::from_millis(50);
 
-/// Where filters reject nearly all, a read takes up to so many times as many entries: of a small batch most of the time
-/// would go into handing it on.
-const MAX_REACH: usize = 4;
-
-/// The longest time that a filter may put a message off.
-const MAX_RESCHEDULE: Duration = Duration::from_secs(24 * 60 * 60);
-
 impl Window {
     /// What to do next. Hands out what is prepared first.
     pub(crate) fn next_work(&mut self, now: Instant, last: Option<Position>) -> Work {
-        while let Some(&(until, position)) = self.timers.first()
+        while let Some(&(until, part)) = self.timers.first()
             && until <= now
         {
-            self.put(position, Place::Ready);
+            self.put(part, Place::Ready);
         }
         let lacks_room = self.hand_out();
         let is_behind = last > self.frontier;
@@ -63,13 +50,13 @@ impl Window {
             return Work::NoTaker;
         }
         let ready = self.first_ready();
-        let is_stuck = |(position, prepared): (&Position, &Prepared)| match self.keys {
+        let is_stuck = |(part, prepared): (&Part, &Prepared)| match self.keys {
             // Those that can take it are of other connections, which have no room now.
-            None if !self.is_held(*position) => ready.is_none_or(|ready| ready > *position),
+            None if !self.is_held(*part) => ready.is_none_or(|ready| ready > *part),
             // It waits for a certain consumer, and may do so as long as nobody needs the room.
             _ => prepared.held.share().is_crowded(),
         };
-        let free = self.prepared.iter().find(|(position, _)| !self.is_held(**position));
+        let free = self.prepared.iter().find(|(part, _)| !self.is_held(**part));
         if prepared.into_iter().chain(free).any(is_stuck) {
             self.put_down();
         }
@@ -101,8 +88,8 @@ impl Window {
     fn replay_run(&self) -> Option<(Position, usize)> {
         /// Reading so many entries in vain costs less than another read.
         const MAX_GAP: u64 = 16;
-        let mut ready = self.to_read().iter().filter(|position| !self.is_held(**position));
-        let first = *ready.next()?;
+        let mut ready = self.to_read().iter().filter(|part| !self.is_held(**part)).map(|part| part.position);
+        let first = ready.next()?;
         let most = self.most_replayed();
         let mut end = first;
         for position in ready {
@@ -110,7 +97,7 @@ impl Window {
             if !near || position.entry - first.entry >= most {
                 break;
             }
-            end = *position;
+            end = position;
         }
         Some((first, usize::try_from(end.entry - first.entry + 1).unwrap_or(1)))
     }
@@ -135,29 +122,29 @@ impl Window {
         }
     }
 
-    /// What is to be made of new entries, and how far the cursor's knowledge reaches with them.
-    pub(crate) fn plan_new(&mut self, entries: Vec<StoredEntry>) -> Vec<Task> {
+    /// What is to be made of new entries. Their aliased parts are opened when these tasks are done.
+    pub(crate) fn plan_new(&mut self, entries: Vec<StoredEntry>, has_chain: bool) -> Vec<Task> {
         let mut tasks = Vec::with_capacity(entries.len());
-        let mut previous = self.frontier;
+        let (mut previous, needed) = (self.frontier, self.forms_needed());
         for entry in entries {
             let position = entry.position;
             if Some(position) <= self.frontier {
                 continue;
             }
-            if !self.is_done_early(position, entry.messages) && !self.resumed.is_done(position) {
-                let rest = self.resumed.rest(position);
-                let want = Want::Judge(rest.map_or(Indexes::All, Indexes::These));
-                let offered = Offered::default();
+            if let Some(indexes) = self.resumed.unaliased(position).filter(|_| !self.is_done_early(position))
+            {
+                let is_filtered = has_chain || (indexes != Indexes::All && self.is_filtered());
                 tasks.push(Task {
+                    part: Part::of(position),
                     entry,
                     opened: None,
                     previous,
-                    want,
+                    want: Want::Judge(indexes),
                     broke_before: Vec::new(),
                     was_judged: false,
-                    offered,
+                    offered: Offered::default(),
                     rest: Rest::None,
-                    shape: None,
+                    forms: forms(needed, is_filtered, &self.numbering_of_new(position)),
                     keeps_order: self.shares_by_key(),
                 });
             }
@@ -169,264 +156,69 @@ impl Window {
     /// What is to be made of entries read once more, from `from` on. With `each_time` what was accepted is judged again.
     pub(crate) fn plan_replay(
         &mut self,
-        entries: Vec<StoredEntry>,
+        entries: &[StoredEntry],
         from: Position,
         now: Instant,
-        each_time: bool,
+        (has_chain, each_time): (bool, bool),
     ) -> Vec<Task> {
-        if entries.first().is_none_or(|first| first.position != from) && self.ready.contains(&from) {
-            tracing::warn!(?from, "an entry that was not acknowledged is gone from the store");
-            self.finish(from);
+        let parts_of = |parts: &BTreeSet<Part>, position| -> Vec<Part> {
+            parts.range(Part::of(position)..=Part::last_of(position)).copied().collect()
+        };
+        if entries.first().is_none_or(|first| first.position != from) {
+            for part in parts_of(&self.ready, from) {
+                tracing::warn!(?from, "an entry that was not acknowledged is gone from the store");
+                self.finish(part);
+            }
         }
-        let mut tasks = Vec::with_capacity(entries.len());
+        let (mut tasks, needed) = (Vec::with_capacity(entries.len()), self.forms_needed());
         for entry in entries {
-            let position = entry.position;
-            if !self.to_read().contains(&position) {
-                continue;
-            }
-            let Some(open) = self.open.get(&position) else { continue };
-            let previous = open.previous;
-            let broken = open.waiting.iter().filter(|waiting| waiting.broke > 0);
-            let mut broke_before: Vec<u32> = broken.map(|waiting| waiting.index).collect();
-            broke_before.sort_unstable();
-            let was_judged = open.waiting.iter().all(|waiting| waiting.was_judged);
-            let again = match open.left.is_empty() {
-                true => Some(open.due(now)),
-                false if each_time => {
-                    Some((0..open.messages).filter(|index| open.left.contains(*index)).collect())
-                }
-                false => None,
-            };
-            let is_known = again.iter().flatten().any(|index| open.was_sent(*index));
-            let redelivery_count = if is_known { open.redeliveries } else { 0 };
-            let offered = Offered { to: None, redelivery_count };
-            let want = match again {
-                Some(again) if again.is_empty() => {
+            for part in parts_of(self.to_read(), entry.position) {
+                let Some(open) = self.open.get(&part) else { continue };
+                let want = match (open.next_due(), each_time) {
+                    (None, false) => Want::Deliver(open.left.clone()),
+                    (None, true) => Want::Judge(Indexes::These(open.indexes().into())),
+                    (Some(until), _) if until <= now => Want::Judge(Indexes::These(open.due(now).into())),
                     // What was due has been acknowledged after all.
-                    if let Some(until) = open.waiting.iter().map(|waiting| waiting.until).min() {
-                        self.put(position, Place::Waiting(until));
+                    (Some(until), _) => {
+                        self.put(part, Place::Waiting(until));
+                        continue;
                     }
-                    continue;
+                };
+                let broken = open.waiting.iter().filter(|waiting| waiting.broke > 0);
+                let mut broke_before: Vec<u32> = broken.map(|waiting| waiting.index).collect();
+                broke_before.sort_unstable();
+                tasks.push(Task {
+                    part,
+                    entry: entry.clone(),
+                    opened: None,
+                    previous: open.previous,
+                    want,
+                    broke_before,
+                    was_judged: open.waiting.iter().all(|waiting| waiting.was_judged),
+                    offered: Offered { to: None, redelivery_count: open.redeliveries },
+                    rest: Rest::None,
+                    forms: forms(needed, has_chain || open.is_reduced, &open.numbering),
+                    keeps_order: self.shares_by_key(),
+                });
+                if let Some(keys) = &mut self.keys {
+                    keys.learn(part);
                 }
-                Some(again) => Want::Judge(Indexes::These(again.into())),
-                None => Want::Deliver(open.left.clone()),
-            };
-            let shape = open.shape_for_the_rest().filter(|_| matches!(want, Want::Deliver(_)));
-            if let Some(keys) = &mut self.keys {
-                keys.learn(position);
+                self.put(part, Place::Busy);
             }
-            self.put(position, Place::Busy);
-            let (opened, rest, keeps_order) = (None, Rest::None, self.shares_by_key());
-            tasks.push(Task {
-                entry,
-                opened,
-                previous,
-                want,
-                broke_before,
-                was_judged,
-                offered,
-                rest,
-                shape,
-                keeps_order,
-            });
         }
         tasks
     }
 
-    /// Takes up what has become of entries; those that may be delivered get their part of `held`. `read_to` is the last one that was read, if all were judged.
-    pub(crate) fn apply(
-        &mut self,
-        epoch: u64,
-        judged: Vec<Judged>,
-        read_to: Option<Position>,
-        tally: &FilterStats,
-        held: &mut Held,
-        now: Instant,
-    ) {
-        self.filter.add(tally);
-        if epoch != self.epoch {
-            return;
-        }
-        if read_to.is_some() {
-            let rejected = judged.iter().filter(|judged| judged.is_rejected()).count();
-            let (first, most) = (self.limits.max_read_entries, self.limits.max_read_entries * MAX_REACH);
-            self.reach = if rejected * 4 > judged.len() * 3 { most.min(self.reach * 2) } else { first };
-        }
-        for judged in judged {
-            self.apply_one(judged, held, now);
-        }
-        if read_to > self.frontier {
-            self.frontier = read_to;
-            self.version += 1;
-        }
-        self.forget_behind();
-    }
-
-    fn apply_one(&mut self, judged: Judged, held: &mut Held, now: Instant) {
-        let position = judged.position;
-        if !judged.waits.is_empty() {
-            self.note_kept_back();
-        }
-        let new = Some(position) > self.frontier;
-        if new {
-            self.frontier = Some(position);
-            if self.is_done_early(position, judged.messages) {
-                // Acknowledged while it was judged, by a client that had it from the process before us.
-                self.version += 1;
-                return;
-            }
-            if judged.is_rejected() && self.keys.is_none() && !self.pieces.has(position) {
-                // Nothing is kept of it: a filter may reject nearly all.
-                self.version += 1;
-                return;
-            }
-            // The process before us may have sent it cut: to what its filters said, or to what was left.
-            let is_rest = matches!(judged.want, Want::Judge(Indexes::These(_)));
-            let was_cut =
-                (is_rest && Some(position) <= self.sent_up_to) || self.before.may_hold_cut(position);
-            let numbering = if was_cut { Numbering::lost() } else { Numbering::default() };
-            let open = Open {
-                previous: judged.previous,
-                messages: judged.messages,
-                redeliveries: 0,
-                place: Place::Busy,
-                left: Indexes::These(Arc::default()),
-                waiting: Vec::new(),
-                sent: None,
-                queued: None,
-                numbering,
-                sent_at: 0,
-                is_later_part: false,
-                copies: Copies::default(),
-                in_doubt: Copies::default(),
-                passed_over: false,
-                declined: BTreeSet::new(),
-            };
-            self.open.insert(position, open);
-            self.open_messages += u64::from(judged.messages);
-            if let Some(keys) = &mut self.keys {
-                keys.open(position);
-            }
-            self.pieces.open(position);
-            if let Some(keys) = &mut self.keys
-                && self.pieces.is_later(position)
-            {
-                keys.stay(position);
-            }
-        }
-        // Acknowledged while it was judged.
-        let Some(open) = self.open.get_mut(&position).filter(|open| open.place == Place::Busy) else {
-            return;
-        };
-        match &judged.want {
-            Want::Deliver(wanted) if *wanted != open.left => return self.put(position, Place::Ready),
-            Want::Deliver(_) => {}
-            // Acknowledged in part while it was judged once more.
-            Want::Judge(_) if !new && open.has_lost_some_of(&judged.want) => {
-                return self.put(position, Place::Ready);
-            }
-            Want::Judge(_) => {
-                let is_for_the_next = offering::is_for_the_next(self.kind, &self.seats, open, &judged);
-                let mut before = std::mem::take(&mut open.waiting);
-                before.sort_unstable_by_key(|waiting| waiting.index);
-                let asked = |waiting: &Waiting| match &judged.want {
-                    Want::Judge(indexes) => indexes.contains(waiting.index),
-                    Want::Deliver(_) => false,
-                };
-                let mut after: Vec<Waiting> =
-                    before.iter().filter(|waiting| !asked(waiting)).copied().collect();
-                let wall = millis(SystemTime::now());
-                let may_suit_another =
-                    judged.only_for.is_some() && self.kind == Some(SubscriptionType::Shared);
-                let mut waits = 0;
-                for (index, wait) in &judged.waits {
-                    let known = before
-                        .binary_search_by_key(index, |waiting| waiting.index)
-                        .ok()
-                        .map(|at| &before[at]);
-                    let mut waiting = self.limits.wait(*index, wait, known, now, wall);
-                    if may_suit_another && matches!(wait, Wait::Reschedule(..)) {
-                        self.limits.wait_for_another(&mut waiting);
-                        if is_for_the_next {
-                            (waiting.until, waiting.tries) = (now, known.map_or(0, |known| known.tries));
-                        }
-                    }
-                    let withheld_before = known.is_some_and(|known| known.was_withheld);
-                    self.filter.broke_withheld += u64::from(waiting.was_withheld && !withheld_before);
-                    waiting.was_withheld |= withheld_before;
-                    if self.limits.is_due(&waiting)
-                        && self.aside.has_room(self.limits.max_quarantined)
-                        && let Some(cause) = Cause::to_set_aside(wait)
-                    {
-                        let row = cause.row(open.messages, waiting.since, wall, waiting.tries);
-                        self.pieces.decide(position, Said::SetAside(cause));
-                        self.version += 1;
-                        self.aside.put(MessagePlace { position, index: *index }, row, self.version);
-                        self.filter.quarantined += 1;
-                        continue;
-                    }
-                    waits += 1;
-                    after.push(waiting);
-                }
-                open.accept(judged.parcel.as_ref().map(|parcel| &parcel.accepted));
-                let asked = match &judged.want {
-                    Want::Judge(indexes) | Want::Deliver(indexes) => indexes.count(judged.messages),
-                };
-                let kept = open.left() + waits;
-                match &judged.parcel {
-                    Some(_) => self.pieces.decide(position, Said::Accepted),
-                    None if judged.waits.is_empty() => self.pieces.decide(position, Said::Rejected),
-                    None => {}
-                }
-                if self.keys.is_some() {
-                    line_up(&mut after);
-                }
-                open.waiting = after.clone();
-                self.count_waiting(&before, false);
-                self.count_waiting(&after, true);
-                if kept < u64::from(asked) {
-                    self.version += 1;
-                }
-            }
-        }
-        if judged.parcel.is_none() {
-            self.recall_later(position);
-        }
-        if !new {
-            self.wake_later(position, now);
-        }
-        let until = self.open.get(&position).and_then(|open| open.waiting.iter().map(|w| w.until).min());
-        match (judged.parcel, until) {
-            (Some(parcel), _) => {
-                if self.accepted.is_none_or(|(last, _)| last <= position) {
-                    self.accepted = Some((position, parcel.messages));
-                }
-                self.put(position, Place::Prepared);
-                let held = held.split(cost(parcel.bytes.len()));
-                self.prepared.insert(position, Prepared { parcel, held, only_for: judged.only_for });
-            }
-            (None, Some(until)) => {
-                self.put(position, Place::Waiting(until));
-                if judged.is_early
-                    && let Some(keys) = &mut self.keys
-                {
-                    keys.step_aside(position);
-                }
-            }
-            (None, None) => self.finish(position),
-        }
-    }
-
-    /// Entries that were to be judged and were not: they will be read again.
-    pub(crate) fn give_back(&mut self, positions: impl IntoIterator<Item = Position>) {
-        for position in positions {
-            if self.open.get(&position).is_some_and(|open| open.place == Place::Busy) {
-                self.put(position, Place::Ready);
+    /// Parts that were to be judged and were not: they will be read again.
+    pub(crate) fn give_back(&mut self, parts: impl IntoIterator<Item = Part>) {
+        for part in parts {
+            if self.open.get(&part).is_some_and(|open| open.place == Place::Busy) {
+                self.put(part, Place::Ready);
             }
         }
     }
 
-    fn forget_behind(&mut self) {
+    pub(super) fn forget_behind(&mut self) {
         if let Some(frontier) = self.frontier {
             self.resumed.forget_up_to(frontier);
             self.early = self.early.split_off(&next(frontier));
@@ -448,19 +240,18 @@ impl Window {
     }
 
     /// The last one that is let through, of what lies up to where the subscription began, was looked for.
-    pub(crate) fn learn_last(&mut self, end: Position, last: Option<(Position, u32)>) {
-        if self.accepted == Some((end, 0)) {
+    pub(crate) fn learn_last(&mut self, end: Position, last: Option<(Position, Extent)>) {
+        if self.accepted == Some((end, Extent::default())) {
             self.accepted = last;
         }
     }
 
-    /// The last entry that was read of which something is delivered, or may be yet, and how many messages that are.
-    pub(crate) fn last_not_rejected(&self) -> Option<(Position, u32)> {
+    /// The last entry that was read of which something is delivered, or may be yet, and where that ends.
+    pub(crate) fn last_not_rejected(&self) -> Option<(Position, Extent)> {
         let is_later = |position| self.accepted.is_none_or(|(accepted, _)| position > accepted);
-        let mut later = self.open.iter().rev().take_while(|(position, _)| is_later(**position));
-        let waiting = later.find(|(_, open)| !open.waiting.is_empty());
-        let messages = |open: &Open| u32::try_from(open.waiting.len()).unwrap_or(u32::MAX);
-        waiting.map(|(position, open)| (*position, messages(open))).or(self.accepted)
+        let mut later = self.open.iter().rev().take_while(|(part, _)| is_later(part.position));
+        let waiting = later.find(|(part, open)| part.alias.is_none() && !open.waiting.is_empty());
+        waiting.map(|(part, open)| (part.position, Extent::of(open.indexes().into_iter()))).or(self.accepted)
     }
 
     /// Reads on behind this entry, which lies beyond what was read. What is being read of it is dropped.
@@ -471,8 +262,8 @@ impl Window {
         self.forget_behind();
     }
 
-    pub(crate) fn is_open(&self, position: Position) -> bool {
-        self.open.contains_key(&position)
+    pub(crate) fn is_open(&self, part: Part) -> bool {
+        self.open.contains_key(&part)
     }
 
     /// What is written may be another cursor: this one is to be written once more.
@@ -482,22 +273,24 @@ impl Window {
 
     /// Moves the cursor and forgets everything else; consumers are closed. What is set aside stays so, but for
     /// what lies behind the new place and comes again by itself; `rows` are where the disk has rows.
-    pub(crate) fn seek(&mut self, mark_delete: Option<Position>, rows: BTreeSet<MessagePlace>) {
+    pub(crate) fn seek(&mut self, target: &Target, rows: BTreeSet<MessagePlace>) {
+        let mark_delete = target.mark_delete;
         self.clear_seats();
         self.epoch += 1;
         self.version += 1;
-        self.aside.seek(mark_delete, rows, self.version);
+        self.aside.seek(target, rows, self.version);
         self.frontier = mark_delete;
         self.began = (mark_delete, Began::Set);
-        self.accepted = mark_delete.map(|position| (position, 0));
+        self.accepted = mark_delete.map(|position| (position, Extent::default()));
         self.forget_open();
         // What comes again is acknowledged when it has come.
         self.before = SentBefore::default();
-        self.cumulative = None;
+        (self.cumulative, self.disconnected) = (None, None);
         self.early.clear();
         self.early_up_to = None;
         self.released.clear();
-        self.resumed = Snapshot::default();
+        let partly = target.within.iter().cloned().collect();
+        self.resumed = Snapshot::of(CursorState { partly, ..CursorState::default() });
     }
 
     /// Forgets what is open, without a change of the cursor: it is read again, as after a restart.
@@ -507,6 +300,8 @@ impl Window {
         }
         let cursor = self.cursor();
         self.epoch += 1;
+        self.before.up_to = self.sent_up_to;
+        self.before.has_kept_back |= self.open.values().any(|open| open.deferred.is_some());
         self.frontier = cursor.mark_delete;
         self.forget_open();
         self.resumed = Snapshot::of(cursor);
@@ -514,6 +309,7 @@ impl Window {
 
     fn forget_open(&mut self) {
         self.open.clear();
+        self.aliases.clear();
         self.open_messages = 0;
         self.ready.clear();
         self.wanted.clear();
@@ -527,48 +323,9 @@ impl Window {
     }
 }
 
-/// Has no message of a batch judged before those that lie in front of it.
-fn line_up(waiting: &mut [Waiting]) {
-    waiting.sort_unstable_by_key(|one| one.index);
-    for at in 1..waiting.len() {
-        waiting[at].until = waiting[at].until.max(waiting[at - 1].until);
-    }
-}
-
-impl Limits {
-    fn wait(&self, index: u32, wait: &Wait, before: Option<&Waiting>, now: Instant, wall: u64) -> Waiting {
-        if let Wait::Unasked(delay) = wait {
-            return Waiting { until: now + *delay, ..before.copied().unwrap_or(Waiting::new(index, now)) };
-        }
-        let before = before.filter(|before| before.since > 0);
-        let (broke, tries, since) =
-            before.map_or((0, 0, wall), |before| (before.broke, before.tries, before.since));
-        let judged = Waiting { since, was_judged: true, ..Waiting::new(index, now) };
-        match wait {
-            Wait::Early(delay) | Wait::Unasked(delay) => {
-                Waiting::new(index, now + *delay.min(&MAX_RESCHEDULE))
-            }
-            Wait::Reschedule(delay, _) => {
-                let tries = tries + u32::from(before.is_some());
-                // What is judged again at once would come before all that is new, for ever.
-                let until = now + self.pause(tries).max(*delay.min(&MAX_RESCHEDULE));
-                Waiting { until, tries, ..judged }
-            }
-            Wait::Behind => judged,
-            Wait::Aside(_) => {
-                let until = now + self.withhold_longest_pause;
-                Waiting { until, broke: broke + 1, tries: u32::MAX, was_withheld: true, ..judged }
-            }
-            Wait::Withhold(cause) => {
-                let (until, tries) = (now + self.pause(broke), tries + u32::from(cause.is_a_try()));
-                Waiting { until, broke: broke + 1, tries, was_withheld: true, ..judged }
-            }
-        }
-    }
-
-    /// How long a message waits that has waited so many times.
-    fn pause(&self, times: u32) -> Duration {
-        let doubled = 1_u32.checked_shl(times.min(20)).unwrap_or(u32::MAX);
-        self.withhold_first_pause.saturating_mul(doubled).min(self.withhold_longest_pause)
-    }
+/// The forms in which a part is prepared for consumers that need `needed` of filtered batches.
+fn forms(needed: Forms, is_filtered: bool, numbering: &Numbering) -> Forms {
+    let padded = numbering.may_be_rewritten();
+    // A consumer of a stored entry with an `ack_set` may never complete it if its index acknowledgements are ignored.
+    if is_filtered || padded { Forms { padded, ..needed } } else { Forms::default() }
 }

@@ -1,22 +1,21 @@
 //! Clients outlive a restart, and acknowledge to us what they had from the process before. What that may have been, the
 //! cursor says; so it says it before any client has it.
 //!
-//! It does not follow each delivery. After a crash under consumers any entry may have been sent, cut by filters to a shape
-//! that nobody knows: see `numbering`.
+//! It does not follow each delivery. After a crash under consumers any entry may have been sent; if one of them
+//! received rewritten batches, any batch may have been rewritten: see `numbering`.
 
 use weir_store::{CursorState, Filtered, Position};
 
-use super::Window;
+use super::numbering::Numbering;
+use super::{Indexes, Window};
 
 /// What the process before us has sent to clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SentBefore {
     /// It may have sent entries up to here.
     pub(super) up_to: Option<Position>,
-    /// Filters may have cut batches …
-    is_cut: bool,
-    /// … and have kept messages for later.
-    has_kept_back: bool,
+    /// Filters may have kept messages for later.
+    pub(super) has_kept_back: bool,
 }
 
 impl SentBefore {
@@ -25,7 +24,7 @@ impl SentBefore {
         match &cursor.filtered {
             None => Self { up_to: last, ..Self::default() },
             Some(Filtered { has_kept_back, sent_up_to, .. }) => {
-                Self { up_to: sent_up_to.or(last).min(last), is_cut: true, has_kept_back: *has_kept_back }
+                Self { up_to: sent_up_to.or(last).min(last), has_kept_back: *has_kept_back }
             }
         }
     }
@@ -35,18 +34,64 @@ impl SentBefore {
         Some(position) <= self.up_to
     }
 
-    /// Whether such a client may count in it otherwise than we do.
-    pub(super) fn may_hold_cut(&self, position: Position) -> bool {
-        self.is_cut && self.may_hold(position)
-    }
-
     /// Whether such a client has all of it that is not rejected, and of all that lies before.
     pub(super) fn holds_whole(&self, position: Position) -> bool {
         !self.has_kept_back && self.may_hold(position)
     }
 }
 
+/// Up to which position batches may have been sent rewritten.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rewrites {
+    up_to: Option<Position>,
+    /// The stored cursor says "up to the end of the topic", so that further rewrites need no write of their own.
+    is_open_ended: bool,
+}
+
+impl Rewrites {
+    pub(super) fn resume(up_to: Option<Position>) -> Self {
+        Self { up_to, is_open_ended: false }
+    }
+
+    pub(super) fn to_store(self) -> Option<Position> {
+        if self.is_open_ended { Some(Position { ledger: u64::MAX, entry: u64::MAX }) } else { self.up_to }
+    }
+}
+
 impl Window {
+    /// The indexes under which clients may hold an entry that is not open here.
+    pub(super) fn numbering_of_new(&self, position: Position) -> Numbering {
+        match Some(position) {
+            at if at > self.sent_up_to => Numbering::Unsent,
+            at if at > self.rewrites.up_to => Numbering::Only(Indexes::All),
+            _ => Numbering::Mixed,
+        }
+    }
+
+    /// Records that a batch may be sent rewritten.
+    pub(super) fn note_rewritten(&mut self, position: Position) {
+        self.rewrites.up_to = self.rewrites.up_to.max(Some(position));
+        if !std::mem::replace(&mut self.rewrites.is_open_ended, true) {
+            self.need_written();
+        }
+    }
+
+    /// Records a cumulative acknowledgement: from now on its client drops what it is sent up to there.
+    pub(super) fn note_cumulative(&mut self, seat: u64, up_to: Position) {
+        let Some(seat) = self.seats.get(&seat) else { return };
+        match &mut self.cumulative {
+            Some((name, known)) if *name == seat.who.name => *known = up_to.max(*known),
+            other => *other = Some((seat.who.name.clone(), up_to)),
+        }
+        // The cursor holds it then, also if nothing else has come of it.
+        self.version += u64::from(self.filtered.as_ref().is_some_and(|filtered| filtered.has_kept_back));
+    }
+
+    /// The version of the cursor that has to survive the end of the machine before anything more is sent.
+    pub(crate) fn needed(&self) -> u64 {
+        self.needed
+    }
+
     /// Filters judge from now on.
     pub(crate) fn note_filters(&mut self) {
         if self.filtered.is_none() {
@@ -84,6 +129,7 @@ impl Window {
             && let Some(filtered) = &mut self.filtered
         {
             filtered.sent_up_to = self.sent_up_to.or(Some(Position { ledger: 0, entry: 0 }));
+            self.rewrites.is_open_ended = false;
             self.version += 1;
             self.put_down();
         }
@@ -91,6 +137,9 @@ impl Window {
 
     /// A client has closed its consumer: the next one of that name passes over nothing, unless it is there already.
     pub(crate) fn forget_cumulative(&mut self, seat: u64, name: &str) {
+        if let Some(seat) = self.seats.get_mut(&seat) {
+            seat.received.highest = None;
+        }
         if self.seats.iter().any(|(id, other)| *id != seat && other.who.name == name) {
             return;
         }
@@ -109,7 +158,7 @@ impl Window {
         Some(Filtered { cumulative: self.cumulative.clone().filter(|_| filtered.has_kept_back), ..*filtered })
     }
 
-    fn need_written(&mut self) {
+    pub(super) fn need_written(&mut self) {
         self.version += 1;
         self.needed = self.version;
     }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_store::Position;
 
+use super::super::parcel::{Forms, PartialBatches, Rendering};
 use super::super::seat::Seat;
 use super::super::{Delivery, SubscriptionType};
 use super::pieces::Turn;
-use super::{KeyHash, KeyRanges, Place, Prepared, Sent, Window};
+use super::{KeyHash, KeyRanges, Part, Place, Prepared, Window};
 use crate::budget::{Held, Share};
 
 impl Window {
@@ -100,9 +101,9 @@ impl Window {
         let chosen = chosen.map(|(_, id)| *id);
         if let Some(before) = self.active.filter(|before| Some(*before) != chosen) {
             // What it has not acknowledged goes to the next, in order.
-            let out: Vec<Position> =
+            let out: Vec<Part> =
                 self.seats.get(&before).into_iter().flat_map(|seat| seat.out.iter().copied()).collect();
-            out.into_iter().for_each(|position| self.take_back(position, false));
+            out.into_iter().for_each(|part| self.take_back(part, false));
         }
         self.active = chosen;
         for (id, seat) in &self.seats {
@@ -120,14 +121,28 @@ impl Window {
         self.takers().next().is_some()
     }
 
-    /// Consumers that can take something, from the one whose turn it is.
+    /// Consumers that can take something: by priority, and within a level from the one whose turn it is.
     pub(super) fn takers(&self) -> impl Iterator<Item = (u64, &Seat)> {
         let (shared, active) = (self.is_shared(), self.active);
-        let after = self.seats.range(self.last_served + 1..);
-        let seats = after.chain(self.seats.range(..=self.last_served));
+        let seats = self.levels.iter().flat_map(|level| {
+            let after = self.seats.range(self.last_served + 1..);
+            after.chain(self.seats.range(..=self.last_served)).filter(|(_, seat)| seat.priority == *level)
+        });
         let seats =
             seats.filter(move |(id, seat)| active.is_none_or(|it| it == **id) && seat.can_take(shared));
         seats.map(|(id, seat)| (*id, seat))
+    }
+
+    /// The forms that the connected consumers need of a filtered batch.
+    pub(super) fn forms_needed(&self) -> Forms {
+        let is_rewritten = |seat: &Seat| seat.batches == PartialBatches::Rewritten;
+        let masked = !self.seats.values().all(is_rewritten);
+        Forms { masked, rewritten: !masked || self.seats.values().any(is_rewritten), padded: false }
+    }
+
+    /// The key ranges to which a reader has limited its subscription.
+    pub(crate) fn only_keys(&self) -> Option<KeyRanges> {
+        self.seats.values().next().filter(|_| !self.is_shared())?.ranges.clone()
     }
 
     /// The shares of those that can take something, each once, in their turn.
@@ -149,10 +164,10 @@ impl Window {
         }
         let mut kept = Vec::new();
         self.offer_anew();
-        while let Some((position, mut prepared)) = self.prepared.pop_first() {
+        while let Some((part, mut prepared)) = self.prepared.pop_first() {
             // What was read before goes first: where one consumer gets it all, that is the order.
-            let after_another = self.first_ready().is_some_and(|ready| ready < position);
-            let turn = self.turn(position);
+            let after_another = self.first_ready().is_some_and(|ready| ready < part);
+            let turn = self.turn(part);
             let taker = match turn {
                 _ if after_another => None,
                 Turn::Anybody => match prepared.only_for {
@@ -164,11 +179,11 @@ impl Window {
             };
             let taker = taker.filter(|id| prepared.held.move_to(&self.seats[id].share));
             match taker {
-                Some(id) => self.hand_to(id, position, prepared),
+                Some(id) => self.hand_to(id, part, prepared),
                 // Others go past it.
-                None if !after_another && turn != Turn::Anybody => kept.push((position, prepared)),
+                None if !after_another && turn != Turn::Anybody => kept.push((part, prepared)),
                 None => {
-                    self.prepared.insert(position, prepared);
+                    self.prepared.insert(part, prepared);
                     break;
                 }
             }
@@ -188,74 +203,64 @@ impl Window {
             self.wanted.extend(keys.unknown().intersection(&self.ready));
         }
         for id in takers {
-            while let Some(position) = self.keys.as_ref().and_then(|keys| keys.next_for(id)) {
+            while let Some(part) = self.keys.as_ref().and_then(|keys| keys.next_for(id)) {
                 let Some(seat) = self.seats.get(&id).filter(|seat| seat.can_take(true)) else { break };
-                let Some(mut prepared) = self.prepared.remove(&position) else {
+                let Some(mut prepared) = self.prepared.remove(&part) else {
                     if !seat.share.has_room() {
                         lacks_room = true;
                     } else if let Some(keys) = &self.keys {
                         let most = usize::try_from(seat.entries_wanted()).unwrap_or(usize::MAX);
-                        let unread = keys.waiting_for(id).filter(|position| self.ready.contains(position));
+                        let unread = keys.waiting_for(id).filter(|part| self.ready.contains(part));
                         self.wanted.extend(unread.take(most));
                     }
                     break;
                 };
                 if prepared.only_for.is_some_and(|other| other != id) {
-                    self.put(position, Place::Ready);
+                    self.put(part, Place::Ready);
                     continue;
                 }
                 if !prepared.held.move_to(&seat.share) {
-                    self.prepared.insert(position, prepared);
+                    self.prepared.insert(part, prepared);
                     lacks_room = true;
                     break;
                 }
-                self.hand_to(id, position, prepared);
+                self.hand_to(id, part, prepared);
             }
         }
         lacks_room
     }
 
-    fn hand_to(&mut self, id: u64, position: Position, prepared: Prepared) {
+    fn hand_to(&mut self, id: u64, part: Part, prepared: Prepared) {
         let Prepared { parcel, held, .. } = prepared;
-        self.last_served = id;
         let is_shared = self.is_shared();
-        let (Some(open), Some(seat)) = (self.open.get_mut(&position), self.seats.get_mut(&id)) else {
+        let (Some(open), Some(seat)) = (self.open.get_mut(&part), self.seats.get_mut(&id)) else {
             return;
         };
-        open.place = Place::Out { seat: id, queued: true };
-        let left = parcel.left();
-        let is_as_before =
-            open.numbering.is_one() && open.sent.as_ref().is_none_or(|sent| sent.shape == parcel.shape);
-        let is_marked = left.is_some() && seat.is_by_index && is_as_before;
-        let is_to_cut = left.is_some() && !is_marked && !parcel.is_uncut;
-        let left = left.filter(|_| is_marked || is_to_cut);
-        let shown = left.as_ref().map(|left| u32::try_from(left.len()).unwrap_or(u32::MAX));
-        let (shape, messages) = match shown.filter(|_| is_to_cut) {
-            Some(shown) => (parcel.accepted, shown),
-            None => (parcel.shape, parcel.messages),
+        let Some(Rendering { bytes, counted, shown, messages, permits }) = parcel.render(seat.batches) else {
+            return self.put(part, Place::Ready);
         };
-        open.queued = Some(Sent { shape, messages });
+        self.last_served = id;
+        open.place = Place::Out { seat: id, queued: true };
         seat.unacked += open.left();
         seat.push(Delivery {
-            position,
+            position: part.id(),
             redelivery_count: open.redeliveries,
             consumer_epoch: seat.epoch.filter(|_| !is_shared),
-            entry: parcel.bytes,
-            messages: shown.unwrap_or(messages),
-            left,
-            is_to_cut,
+            entry: bytes,
+            messages,
+            left: shown,
             held,
+            part,
+            counted,
+            permits,
         });
         if let Some(keys) = &mut self.keys {
-            keys.send(position, id);
-            if !open.waiting.is_empty() {
-                keys.hold_up(position);
-            }
+            keys.send(part, id);
         }
     }
 
     /// What is to be read once more now.
-    pub(super) fn to_read(&self) -> &BTreeSet<Position> {
+    pub(super) fn to_read(&self) -> &BTreeSet<Part> {
         if self.keys.is_some() { &self.wanted } else { &self.ready }
     }
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use weir_store::MessagePlace;
 
 use super::super::seat::millis;
-use super::{Place, Window};
+use super::{Part, Place, Window};
 use crate::stats::PausedStats;
 
 /// Why what lies before a subscription's first entry was not read.
@@ -64,22 +64,22 @@ impl Window {
         self
     }
 
-    /// Where a message is whose entry holds so many.
-    pub(crate) fn whereabouts(&self, place: MessagePlace, messages: u32, now: Instant) -> Whereabouts {
+    /// Where a message is.
+    pub(crate) fn whereabouts(&self, place: MessagePlace, now: Instant) -> Whereabouts {
         let MessagePlace { position, index } = place;
-        let Some(open) = self.open.get(&position) else {
+        let Some((part, open)) = self.parts_of(position).find(|(_, open)| open.contains(index)) else {
             if Some(position) <= self.began.0 {
                 return Whereabouts::Passed(self.began.1);
             }
             let is_done = Some(position) <= self.frontier
                 || self.resumed.is_message_done(place)
-                || self.is_done_early(position, messages);
+                || (self.is_done_early(position) && !self.resumed.is_aliased(place));
             return if is_done { Whereabouts::Done } else { Whereabouts::Unread };
         };
         let waiting = open.waiting.iter().find(|waiting| waiting.index == index);
         let is_parked = open.left.contains(index) && matches!(open.place, Place::Ready | Place::Prepared);
         if (is_parked || waiting.is_some_and(|waiting| waiting.since > 0 && waiting.broke == 0))
-            && let Some(first) = self.holds_up(place)
+            && let Some(first) = self.holds_up(part, place)
         {
             return Whereabouts::InLine(first);
         }
@@ -92,24 +92,21 @@ impl Window {
                 (_, times) => Whereabouts::Withheld { until, times },
             };
         }
-        if !open.left.contains(index) {
-            return Whereabouts::Done;
-        }
         match open.place {
             Place::Busy => Whereabouts::Judging,
             Place::Prepared => Whereabouts::Prepared,
             Place::Ready | Place::Waiting(_) => Whereabouts::Ready,
             Place::Out { seat, .. } => {
                 let consumer = self.seats.get(&seat).map_or_else(String::new, |seat| seat.who.name.clone());
-                Whereabouts::Out { consumer, times: open.copies.count() }
+                Whereabouts::Out { consumer, times: open.times_sent }
             }
         }
     }
 
     /// The message of the same key that lies before this one, and waits to be judged again.
-    fn holds_up(&self, place: MessagePlace) -> Option<MessagePlace> {
-        let position = self.keys.as_ref()?.first_in_line(place.position)?;
-        let index = self.open.get(&position)?.waiting.iter().map(|waiting| waiting.index).min()?;
+    fn holds_up(&self, part: Part, place: MessagePlace) -> Option<MessagePlace> {
+        let first @ Part { position, .. } = self.keys.as_ref()?.first_in_line(part)?;
+        let index = self.open.get(&first)?.waiting.iter().map(|waiting| waiting.index).min()?;
         Some(MessagePlace { position, index }).filter(|first| *first < place)
     }
 

@@ -1,0 +1,205 @@
+//! What a loaded cursor says of entries that have not been read since.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use weir_store::{AliasedPart, CursorState, MessagePlace, Position};
+
+use super::cursor::{before, next};
+use super::part::Part;
+use super::window::Indexes;
+
+/// See the module's description.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Snapshot {
+    done: Vec<(Position, Position)>,
+    /// The unacknowledged messages under the producer's id. Empty if an entry has only aliased ones.
+    partly: BTreeMap<Position, Arc<[u32]>>,
+    /// By entry and alias. Each entry is in `partly`, too.
+    aliased: BTreeMap<(Position, u64), AliasedPart>,
+}
+
+impl Snapshot {
+    pub(crate) fn of(cursor: CursorState) -> Self {
+        let partly = cursor.partly.into_iter().map(|(position, rest)| (position, rest.into())).collect();
+        let mut snapshot = Self { done: cursor.done, partly, aliased: BTreeMap::new() };
+        cursor.aliased.into_iter().for_each(|part| snapshot.add_aliased(part));
+        snapshot
+    }
+
+    fn add_aliased(&mut self, part: AliasedPart) {
+        self.partly.entry(part.position).or_default();
+        self.aliased.insert((part.position, part.alias), part);
+    }
+
+    fn aliased_of(&self, position: Position) -> impl Iterator<Item = &AliasedPart> {
+        self.aliased.range((position, 0)..=(position, u64::MAX)).map(|(_, part)| part)
+    }
+
+    /// The unacknowledged messages of an entry that have the producer's id; `None` if there are none.
+    pub(crate) fn unaliased(&self, position: Position) -> Option<Indexes> {
+        match self.partly.get(&position) {
+            Some(rest) => (!rest.is_empty()).then(|| Indexes::These(Arc::clone(rest))),
+            None => (!self.is_in_run(position)).then_some(Indexes::All),
+        }
+    }
+
+    /// All unacknowledged messages of an entry; `None` if there are none.
+    pub(crate) fn unacknowledged(&self, position: Position) -> Option<Indexes> {
+        let Some(rest) = self.partly.get(&position) else { return self.unaliased(position) };
+        let aliased = self.aliased_of(position).flat_map(|part| &part.indexes);
+        let mut all: Vec<u32> = rest.iter().chain(aliased).copied().collect();
+        all.sort_unstable();
+        (!all.is_empty()).then(|| Indexes::These(all.into()))
+    }
+
+    fn is_in_run(&self, position: Position) -> bool {
+        let runs = self.done.partition_point(|(_, up_to)| *up_to < position);
+        self.done.get(runs).is_some_and(|(after, _)| *after < position)
+    }
+
+    pub(crate) fn is_message_done(&self, place: MessagePlace) -> bool {
+        !self.unaliased(place.position).is_some_and(|rest| rest.contains(place.index))
+            && !self.is_aliased(place)
+    }
+
+    pub(crate) fn is_aliased(&self, place: MessagePlace) -> bool {
+        self.aliased_of(place.position).any(|part| part.indexes.contains(&place.index))
+    }
+
+    /// Reopens parts that were done, given in ascending order with the size of their entries and their messages.
+    pub(crate) fn reopen(&mut self, parts: Vec<(Part, u32, Vec<u32>)>) {
+        // Each run is cut at the reopened entries, in one pass.
+        let mut opened = parts.iter().map(|(part, ..)| part.position).peekable();
+        let mut done = Vec::with_capacity(self.done.len() + parts.len());
+        for (after, up_to) in std::mem::take(&mut self.done) {
+            let mut from = after;
+            while let Some(position) = opened.next_if(|position| *position <= up_to) {
+                if position <= from {
+                    continue;
+                }
+                if let Some(end) = before(position).filter(|end| *end > from) {
+                    done.push((from, end));
+                }
+                from = position;
+            }
+            if from < up_to {
+                done.push((from, up_to));
+            }
+        }
+        self.done = done;
+        for (Part { position, alias, .. }, messages, indexes) in parts {
+            if let Some(alias) = alias.map(u64::from) {
+                self.add_aliased(AliasedPart { position, messages, alias, indexes });
+            }
+        }
+    }
+
+    /// Completes the part with this alias; returns whether there was one.
+    pub(crate) fn forget_aliased(&mut self, id: Position) -> bool {
+        let [first, last] = [0, u64::MAX].map(|entry| (Position { entry, ..id }, entry));
+        let key = self.aliased.range(first..=last).map(|(key, _)| *key).find(|(_, alias)| *alias == id.entry);
+        key.and_then(|key| self.aliased.remove(&key)).is_some()
+    }
+
+    /// Removes and returns the aliased parts of the entries up to here.
+    pub(crate) fn take_aliased_up_to(&mut self, position: Position) -> Vec<AliasedPart> {
+        let later = self.aliased.split_off(&(next(position), 0));
+        std::mem::replace(&mut self.aliased, later).into_values().collect()
+    }
+
+    pub(crate) fn done(&self) -> &[(Position, Position)] {
+        &self.done
+    }
+
+    /// The batches of which a part is done, with how many messages are left of each.
+    pub(crate) fn partly(&self) -> Vec<(Position, u64)> {
+        let left = |position| self.unacknowledged(position).map_or(0, |rest| u64::from(rest.count(0)));
+        self.partly.keys().map(|position| (*position, left(*position))).collect()
+    }
+
+    /// What was read is known better elsewhere.
+    pub(crate) fn forget_up_to(&mut self, frontier: Position) {
+        let runs = self.done.partition_point(|(_, up_to)| *up_to <= frontier);
+        self.done.drain(..runs);
+        if self.partly.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
+            self.partly = self.partly.split_off(&next(frontier));
+            self.take_aliased_up_to(frontier);
+        }
+    }
+
+    /// Adds what lies behind the frontier.
+    pub(crate) fn append_to(&self, cursor: &mut CursorState, frontier: Option<Position>) {
+        for (after, up_to) in &self.done {
+            if Some(*up_to) > frontier {
+                cursor.done.push((frontier.map_or(*after, |frontier| frontier.max(*after)), *up_to));
+            }
+        }
+        let partly = self.partly.iter().filter(|(position, _)| Some(**position) > frontier);
+        cursor.partly.extend(partly.map(|(position, rest)| (*position, rest.to_vec())));
+        cursor.aliased.extend(self.aliased.values().filter(|part| Some(part.position) > frontier).cloned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ENTRIES: u64 = 24;
+
+    fn at(entry: u64) -> Position {
+        Position { ledger: 1, entry }
+    }
+
+    /// How many messages an entry holds.
+    fn messages(entry: u64) -> u32 {
+        if entry.is_multiple_of(3) { 3 } else { 1 }
+    }
+
+    /// The cursor that knows these messages as done.
+    fn cursor(done: &BTreeMap<(u64, u32), bool>) -> CursorState {
+        let mut cursor = CursorState::default();
+        for entry in 0..ENTRIES {
+            let rest: Vec<u32> = (0..messages(entry)).filter(|index| !done[&(entry, *index)]).collect();
+            match (rest.len(), cursor.done.last_mut()) {
+                (0, Some((_, up_to))) if Some(*up_to) == before(at(entry)) => *up_to = at(entry),
+                (0, _) => {
+                    let after = before(at(entry)).unwrap_or(at(0));
+                    cursor.done.push((after, at(entry)));
+                }
+                (left, _) if left < messages(entry) as usize => cursor.partly.push((at(entry), rest)),
+                _ => {}
+            }
+        }
+        cursor
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_reopened_is_not_done_and_all_else_is_as_before(
+            done in prop::collection::vec(any::<bool>(), 3 * ENTRIES as usize),
+            reopened in prop::collection::btree_set((0..ENTRIES, 0_u32..3), 0..20),
+        ) {
+            let all = (0..ENTRIES).flat_map(|entry| (0..messages(entry)).map(move |index| (entry, index)));
+            let mut done: BTreeMap<(u64, u32), bool> = all.zip(done).collect();
+            let mut snapshot = Snapshot::of(cursor(&done));
+            let reopened: Vec<_> = reopened.into_iter().filter(|one| done.get(one) == Some(&true)).collect();
+            let part = |&(entry, index): &(u64, u32)| match messages(entry) {
+                1 => (Part::of(at(entry)), 1, vec![0]),
+                size => (Part::new_aliased(at(entry), index, 1), size, vec![index]),
+            };
+            snapshot.reopen(reopened.iter().map(part).collect());
+            done.extend(reopened.into_iter().map(|one| (one, false)));
+            let mut stored = CursorState::default();
+            snapshot.append_to(&mut stored, None);
+            let snapshot = Snapshot::of(stored);
+            for ((entry, index), done) in done {
+                let place = MessagePlace { position: at(entry), index };
+                prop_assert_eq!(snapshot.is_message_done(place), done, "{:?} of {:?}", place, snapshot);
+            }
+            prop_assert!(snapshot.done.is_sorted() && snapshot.done.iter().all(|(after, up_to)| after < up_to));
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Batches of which a consumer gets only some messages: masking, rewriting, aliases, and seeking into them.
+
+use weir_filter::OnFailure;
+
+use super::rig::*;
+use crate::*;
+
+fn masked(kind: SubscriptionType) -> ConsumerOptions {
+    ConsumerOptions { partial_batches: MASKED, ..options(kind) }
+}
+
+/// The slots of a delivery, and which of them its client shows.
+fn slots(delivery: &Delivery) -> (Vec<String>, Option<Vec<u32>>) {
+    (texts(&delivery.entry), delivery.left.as_deref().map(<[u32]>::to_vec))
+}
+
+fn expected(texts: &[&str], shown: Option<&[u32]>) -> (Vec<String>, Option<Vec<u32>>) {
+    (texts.iter().map(|text| (*text).to_owned()).collect(), shown.map(<[u32]>::to_vec))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_consumer_of_a_subscription_gets_the_form_that_it_copes_with() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let mut modern = Client::with(&topic, masked(SubscriptionType::Shared), 1).await;
+    let mut old = Client::new(&topic, SubscriptionType::Shared, 1).await;
+    publish(&topic, [batch(&["no", "a", "no", "b"]), batch(&["no", "a", "no", "b"])]).await;
+    assert_eq!(slots(&modern.next().await), expected(&["", "a", "", "b"], Some(&[1, 3])));
+    assert_eq!(slots(&old.next().await), expected(&["a", "b"], None));
+    let stats = until(&topic, |_| true).await;
+    let permits: Vec<i64> = stats.consumers.iter().map(|consumer| consumer.available_permits).collect();
+    assert_eq!(permits, [1 - 4, 1 - 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_messages_get_an_alias_that_survives_a_restart() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let position = publish(&topic, [batch(&["a", "later", "b"])]).await[0];
+    let mut client = Client::with(&topic, masked(SubscriptionType::Shared), 100).await;
+    let (first, second) = (client.next().await, client.next().await);
+    assert_eq!((first.position, slots(&first)), (position, expected(&["a", "", "b"], Some(&[0, 2]))));
+    assert_eq!(slots(&second), expected(&["", "later", ""], Some(&[1])));
+    assert!(is_alias(second.position) && second.position.ledger == position.ledger);
+    for id in [(position, Some(1)), (second.position, Some(1))] {
+        let why = topic.why("s", id.0, id.1).await.unwrap();
+        assert_eq!((why.place, why.state.as_str()), (MessagePlace { position, index: 1 }, "out"));
+    }
+    client.ack(position, None).await;
+    drop((client, topic));
+
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    let mut client = Client::new(&topic, SubscriptionType::Shared, 0).await;
+    client.ack(position, None).await;
+    let stats = until(&topic, |_| true).await;
+    assert_eq!((stats.msg_backlog, stats.backlog_entries), (1, 1));
+    client.consumer.flow(100);
+    let again = client.next().await;
+    assert_eq!((again.position, slots(&again)), (second.position, expected(&["later"], None)));
+    client.ack(again.position, None).await;
+    assert_eq!(client.consumer.mark_delete(), Some(position));
+    let error = topic.why("s", again.position, None).await.unwrap_err();
+    assert!(error.to_string().contains("is a temporary id"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_rewrite_only_unambiguous_indexes_count_even_without_the_filter() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let position = publish(&topic, [batch(&["no", "a", "b", "c"])]).await[0];
+    let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
+    client.next().await;
+    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    drop((client, topic));
+
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    let mut client = Client::with(&topic, masked(SubscriptionType::Shared), 100).await;
+    assert_eq!(slots(&client.next().await), expected(&["", "a", "b", "c", ""], Some(&[1, 2, 3])));
+    // Of [a, b, c] this acknowledges a; read as the producer's indexes it would complete c.
+    client.ack(position, Some(vec![1, 2])).await;
+    assert_eq!(until(&topic, |_| true).await.msg_backlog, 3);
+    // The empty slot at the end shows that this one counts as the producer did.
+    client.ack(position, Some(vec![0, 1, 2, 4])).await;
+    client.consumer.redeliver(None);
+    assert_eq!(client.read(1).await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cumulative_acknowledgement_of_an_alias_covers_what_came_before_it() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    publish(&topic, [batch(&["a", "later"]), single("bad"), single("b")]).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    let [_, _, last] = [client.next().await, client.next().await, client.next().await];
+    assert_eq!(texts(&last.entry), ["later"]);
+    // For some messages of a batch, clients name the id before it.
+    client.ack_up_to(Position { entry: last.position.entry - 1, ..last.position }).await;
+    assert_eq!(until(&topic, |_| true).await.msg_backlog, 4);
+    client.ack_up_to(last.position).await;
+    let stats = until(&topic, |_| true).await;
+    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seek_goes_to_a_message_of_a_batch() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let position = publish(&topic, [batch(&["a", "no", "b", "c"]), single("d")]).await[0];
+    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    let to = |index| SeekTo::Message(MessagePlace { position, index });
+    for (index, first) in [(0, &["a", "b", "c"][..]), (1, &["b", "c"]), (3, &["c"]), (4, &["d"]), (9, &["d"])]
+    {
+        topic.seek("s", to(index)).await.unwrap();
+        let mut client = Client::with(&topic, masked(SubscriptionType::Exclusive), 100).await;
+        assert_eq!(shown(&client.next().await).0, first, "from {index}");
+    }
+    // A client of rewritten batches skips by itself, so it gets all of the batch.
+    Client::new(&topic, SubscriptionType::Exclusive, 0).await.consumer.seek(to(3)).await.unwrap();
+    assert_eq!(Client::new(&topic, SubscriptionType::Exclusive, 100).await.read(1).await, ["a", "b", "c"]);
+    topic.seek("s", to(2)).await.unwrap();
+    drop(topic);
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    assert_eq!(Client::new(&topic, SubscriptionType::Exclusive, 100).await.read(1).await, ["b", "c"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_message_has_the_index_that_its_consumer_sees() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    publish(&topic, [batch(&["no", "a", "no", "b", "no"])]).await;
+    for (options, end) in [(masked(SubscriptionType::Shared), 4), (options(SubscriptionType::Shared), 2)] {
+        let client = Client::with(&topic, options, 100).await;
+        assert_eq!(client.consumer.ends().await.unwrap().unwrap().last.unwrap().messages, end);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masked_batches_that_a_reader_never_finishes_do_not_pile_up() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    publish(&topic, (0..1500).map(|_| batch(&["no", "a"]))).await;
+    let reader = ConsumerOptions { durable: false, is_reader: true, ..masked(SubscriptionType::Exclusive) };
+    let mut client = Client::with(&topic, reader, 1_000_000).await;
+    for _ in 0..1500 {
+        assert_eq!(shown(&client.next().await).0, ["a"]);
+    }
+    let backlog = until(&topic, |_| true).await.msg_backlog;
+    assert!((1..=1000).contains(&backlog), "{backlog}");
+}

@@ -1,0 +1,127 @@
+//! Client detection: what a client does with a masked batch, by the version that it sends in CONNECT.
+
+use std::collections::BTreeMap;
+
+use weir_broker::PartialBatches;
+use weir_wire::pulsar::command::CommandConnect;
+
+use super::errors::Refused;
+use weir_wire::pulsar::ServerError;
+
+/// The consumer property by which an application declares that it has enabled batch index acknowledgement.
+const INDEX_ACK_PROPERTY: &str = "weir.batch-index-ack";
+
+/// A client library and its version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ClientKind {
+    Java([u32; 3]),
+    /// The C++ client, and the Python and Node.js ones that wrap it.
+    Cpp([u32; 3]),
+    Go([u32; 3]),
+    Weir,
+    #[default]
+    Unknown,
+}
+
+impl ClientKind {
+    pub(super) fn of(connect: &CommandConnect) -> Self {
+        let text = connect.client_version.as_str();
+        let after =
+            |prefixes: &[&str]| prefixes.iter().find_map(|prefix| version(text.strip_prefix(prefix)?));
+        // Java and C++ clients before 3.0 send a bare version number; only the Java ones have this flag.
+        let is_old_java =
+            connect.feature_flags.as_ref().is_some_and(|flags| flags.supports_broker_entry_metadata());
+        (after(&["Pulsar-Java-v"]).or(version(text).filter(|_| is_old_java)).map(Self::Java))
+            .or(after(&["Pulsar-CPP-v"]).map(Self::Cpp))
+            .or(after(&["Pulsar-Go-v", "Pulsar Go v"]).map(Self::Go))
+            .or(after(&["weir-"]).map(|_| Self::Weir))
+            .unwrap_or_default()
+    }
+
+    /// How a consumer of this client receives filtered batches.
+    ///
+    /// # Errors
+    /// When its property [`INDEX_ACK_PROPERTY`] is not a boolean.
+    pub(super) fn partial_batches(
+        self,
+        properties: &BTreeMap<String, String>,
+        is_reader: bool,
+    ) -> Result<PartialBatches, Refused> {
+        let declared =
+            properties.get(INDEX_ACK_PROPERTY).map(|value| value.trim().to_ascii_lowercase().parse());
+        let acknowledges_by_index = declared.unwrap_or(Ok(false)).map_err(|_not_a_boolean| {
+            let text = format!("the consumer property {INDEX_ACK_PROPERTY} must be true or false");
+            Refused::new(ServerError::NotAllowedError, text)
+        })?;
+        // Whether it skips what an `ack_set` hides, and whether it completes such a batch with default options.
+        let (skips, completes) = match self {
+            Self::Java(version) => (version >= [2, 6, 0], version >= [4, 2, 4]),
+            Self::Cpp(version) => (version >= [3, 2, 0], false),
+            Self::Go(version) => (version >= [0, 10, 0], false),
+            Self::Weir => (true, true),
+            Self::Unknown => (false, false),
+        };
+        // An unknown client is charged the lower amount: it would stall if it returned fewer permits than it owes.
+        let counts_empty_slots = matches!(self, Self::Cpp(_) | Self::Go(_) | Self::Weir);
+        Ok(match completes || acknowledges_by_index || (is_reader && skips) {
+            true => PartialBatches::Masked { counts_empty_slots },
+            false => PartialBatches::Rewritten,
+        })
+    }
+}
+
+/// The three numbers at the start of a version.
+fn version(text: &str) -> Option<[u32; 3]> {
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit()).map(str::parse);
+    Some([numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_wire::pulsar::command::FeatureFlags;
+
+    use super::*;
+
+    fn is_masked(
+        version: &str,
+        has_flag: bool,
+        property: Option<&str>,
+        is_reader: bool,
+    ) -> Result<bool, Refused> {
+        let flags =
+            FeatureFlags { supports_broker_entry_metadata: Some(has_flag), ..FeatureFlags::default() };
+        let connect = CommandConnect {
+            client_version: version.to_owned(),
+            feature_flags: Some(flags),
+            ..Default::default()
+        };
+        let properties =
+            property.iter().map(|value| (INDEX_ACK_PROPERTY.to_owned(), (*value).to_owned())).collect();
+        Ok(ClientKind::of(&connect).partial_batches(&properties, is_reader)? != PartialBatches::Rewritten)
+    }
+
+    #[test]
+    fn batches_are_masked_for_the_clients_that_cope() {
+        for (version, has_flag, consumer, reader) in [
+            ("Pulsar-Java-v4.2.4", true, true, true),
+            ("Pulsar-Java-v4.10.0-SNAPSHOT-my-app", true, true, true),
+            ("Pulsar-Java-v5.0.1", true, true, true),
+            ("Pulsar-Java-v4.2.3", true, false, true),
+            ("2.10.6", true, false, true),
+            ("2.10.2", false, false, false),
+            ("Pulsar-CPP-v4.2.0", true, false, true),
+            ("Pulsar-Go-v0.19.0", true, false, true),
+            ("Pulsar Go v0.9.0", true, false, false),
+            ("weir-0.1.0", false, true, true),
+            ("2.0.1-incubating", false, false, false),
+            ("", false, false, false),
+        ] {
+            let found = [false, true].map(|is_reader| is_masked(version, has_flag, None, is_reader));
+            assert_eq!(found, [Ok(consumer), Ok(reader)], "{version}");
+            assert_eq!(is_masked(version, has_flag, Some("True"), false), Ok(true), "{version}");
+            assert_eq!(is_masked(version, has_flag, Some("false"), false), Ok(consumer), "{version}");
+        }
+        let refused = is_masked("", false, Some("yes"), false).unwrap_err();
+        assert_eq!(refused.text, "the consumer property weir.batch-index-ack must be true or false");
+    }
+}
