@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "tests, and what they share, say what they expect by panicking")]
 
 mod admin_options;
+mod acknowledgements;
 mod batches;
 mod bounds;
 mod class_filters;
@@ -14,6 +15,7 @@ mod code;
 mod command_line;
 mod compatibility;
 mod configuration;
+mod consumer_options;
 mod doors;
 mod escaping;
 mod expressions;
