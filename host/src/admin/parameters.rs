@@ -29,6 +29,7 @@ pub(super) const TAKEN: &[&str] = &[
     "follow",
     "force",
     "from",
+    "getEarliestTimeInBacklog",
     "group",
     "includeSystemTopic",
     "initialPosition",

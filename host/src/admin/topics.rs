@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use weir_broker::{
     BrokerError, Domain, PublisherStats, SubscriptionStats, TopicInfo, TopicName, TopicStats, average_size,
+    earliest_time,
 };
 use weir_extension::{ListRequest, Mode};
 
@@ -58,8 +59,11 @@ pub(super) fn routes(domain: Domain) -> Api {
         .route("/{tenant}/{namespace}/{topic}/partitions", partitions)
         .route(
             "/{tenant}/{namespace}/{topic}/stats",
-            get(stats, "What a topic, or a partition, tells of itself")
-                .query(&["excludePublishers", "excludeConsumers"]),
+            get(stats, "What a topic, or a partition, tells of itself").query(&[
+                "excludePublishers",
+                "excludeConsumers",
+                "getEarliestTimeInBacklog",
+            ]),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/internalStats",
@@ -71,6 +75,7 @@ pub(super) fn routes(domain: Domain) -> Api {
                 "perPartition",
                 "excludePublishers",
                 "excludeConsumers",
+                "getEarliestTimeInBacklog",
             ]),
         )
         .route("/{tenant}/{namespace}/{topic}/properties", properties)
@@ -285,25 +290,30 @@ async fn delete_written(admin: &Admin, name: &TopicName, force: bool) -> Result<
     })
 }
 
-/// The parameters that leave parts out of statistics. Pulsar's others only make it compute more, which weir always does.
+/// The parameters that add or leave out parts of statistics. Pulsar's others only make it compute more, which weir always does.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct StatsParams {
     exclude_publishers: bool,
     exclude_consumers: bool,
+    get_earliest_time_in_backlog: bool,
     /// Absent means true.
     per_partition: Option<bool>,
 }
 
 impl StatsParams {
-    fn apply(&self, mut stats: TopicStats) -> TopicStats {
+    async fn stats_of(&self, admin: &Admin, name: &TopicName) -> Result<TopicStats, Refusal> {
+        let mut stats = admin.broker.stats(name).await?;
+        if self.get_earliest_time_in_backlog {
+            stats = admin.broker.topic(name, false).await?.add_backlog_times(stats).await?;
+        }
         if self.exclude_publishers {
             stats.publishers.clear();
         }
         if self.exclude_consumers {
             stats.subscriptions.values_mut().for_each(|subscription| subscription.consumers.clear());
         }
-        stats
+        Ok(stats)
     }
 }
 
@@ -317,7 +327,7 @@ async fn stats(
             "{name} is a partitioned topic; ask for its partitioned-stats"
         )));
     }
-    Ok(Json(params.apply(admin.broker.stats(&name).await?)))
+    Ok(Json(params.stats_of(&admin, &name).await?))
 }
 
 /// What the partitions tell, one by one, and the sums of what can be summed.
@@ -333,7 +343,7 @@ async fn partitioned_stats(
     let mut partitions = BTreeMap::new();
     for index in 0..number {
         let partition = name.with_partition(index);
-        let stats = params.apply(admin.broker.stats(&partition).await?);
+        let stats = params.stats_of(&admin, &partition).await?;
         partitions.insert(partition.as_str().to_owned(), stats);
     }
     let mut subscriptions = BTreeMap::<String, SubscriptionStats>::new();
@@ -359,6 +369,10 @@ async fn partitioned_stats(
         "averageMsgSize": average_size(sum(|stats| stats.bytes_in_counter), sum(|stats| stats.msg_in_counter)),
         "storageSize": sum(|stats| stats.storage_size),
         "offloadedStorageSize": sum(|stats| stats.offloaded_storage_size),
+        "topicCreationTimeStamp": earliest_time(partitions.values().map(|stats| stats.topic_creation_time_stamp)),
+        "lastPublishTimeStamp": partitions.values().map(|stats| stats.last_publish_time_stamp).max(),
+        "earliestMsgPublishTimeInBacklogs":
+            earliest_time(partitions.values().map(|stats| stats.earliest_msg_publish_time_in_backlogs)),
         "backlogSize": sum(|stats| stats.backlog_size),
         "publishers": publishers.into_values().collect::<Vec<_>>(),
         "waitingPublishers": sum(|stats| stats.waiting_publishers),

@@ -4,8 +4,8 @@
 
 #![expect(clippy::unwrap_used, reason = "tests, and what they share, say what they expect by panicking")]
 
-mod admin_options;
 mod acknowledgements;
+mod admin_options;
 mod batches;
 mod bounds;
 mod class_filters;
