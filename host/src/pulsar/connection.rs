@@ -71,6 +71,8 @@ pub(super) struct Connection<'s> {
     pub(super) local: SocketAddr,
     /// Who it is, for listings.
     pub(super) client: Client,
+    /// The protocol version that both sides speak.
+    pub(super) protocol: i32,
     /// Its library.
     pub(super) kind: ClientKind,
     /// Its address and version, for statistics.
@@ -142,6 +144,7 @@ pub(super) async fn run(
         service,
         local,
         client,
+        protocol: 0,
         kind: ClientKind::default(),
         origin,
         greeted: false,

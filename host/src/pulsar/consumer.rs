@@ -29,6 +29,9 @@ use crate::metrics::Metrics;
 /// What a client that counts no epochs may send for one: −1.
 pub(super) const NO_EPOCH: u64 = u64::MAX;
 
+/// The protocol version that introduced ACTIVE_CONSUMER_CHANGE.
+const ACTIVE_CONSUMER_CHANGE_SINCE: i32 = 12;
+
 /// A consumer of this connection.
 pub(super) struct Consuming {
     pub(super) consumer: Consumer,
@@ -171,6 +174,7 @@ impl Connection<'_> {
             outbox: self.outbox.clone(),
             metrics: self.service.metrics.clone(),
             asked_to_end: Arc::clone(&asked_to_end),
+            knows_active_notices: self.protocol >= ACTIVE_CONSUMER_CHANGE_SINCE,
         };
         let successor: Option<Successor> =
             is_silent.then(|| Box::pin(self.service.broker.created(&name)) as _);
@@ -292,6 +296,7 @@ struct Sending {
     outbox: Outbox,
     metrics: Metrics,
     asked_to_end: Arc<AtomicBool>,
+    knows_active_notices: bool,
 }
 
 /// Resolves when there is a topic of a consumer's topic's name. Of a client that does not say whether a consumer may bring
@@ -311,7 +316,7 @@ impl Sending {
             let delivery = tokio::select! {
                 biased;
                 // Ends with the consumer, of which the next delivery tells.
-                Ok(()) = active.changed() => {
+                Ok(()) = active.changed(), if self.knows_active_notices => {
                     let is_active = *active.borrow_and_update();
                     if self.tell_active(is_active).await.is_err() {
                         return;

@@ -23,7 +23,7 @@ impl Connection<'_> {
         let protocol = request.protocol_version.unwrap_or(0).min(PROTOCOL_VERSION);
         let client: String = request.client_version.chars().take(MAX_SHOWN).collect();
         info!(client, protocol, "connected");
-        self.kind = ClientKind::of(&request);
+        (self.protocol, self.kind) = (protocol, ClientKind::of(&request));
         self.origin.client_version.clone_from(&client);
         self.client.version = client;
         if let Some(broker) = request.proxy_to_broker_url {
