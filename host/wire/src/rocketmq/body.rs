@@ -9,7 +9,8 @@ mod route;
 use serde::{Deserialize, Serialize};
 
 pub use heartbeat::{
-    ConsumeFrom, ConsumerData, ConsumerRunningInfo, Heartbeat, MessageModel, ProducerData, SubscriptionData,
+    ConsumeFrom, ConsumeType, ConsumerData, ConsumerRunningInfo, Heartbeat, MessageModel, ProducerData,
+    SubscriptionData,
 };
 pub use route::{BrokerData, ClusterInfo, Keys, QueueData, RouteData};
 

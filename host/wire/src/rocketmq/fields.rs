@@ -183,10 +183,10 @@ impl FieldValue for String {
 }
 
 impl FieldValue for bool {
-    /// `true`, whatever the case; anything else is false, as Java reads it.
+    /// `true`, whatever the case, or the C++ client's `1`; anything else is false, as Java reads it.
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError> {
         let text = text.ok_or(FieldError::Missing { name, expected: "true or false" })?;
-        Ok(text.eq_ignore_ascii_case("true"))
+        Ok(text.eq_ignore_ascii_case("true") || text == "1")
     }
 
     fn write(&self, to: &mut String) -> bool {

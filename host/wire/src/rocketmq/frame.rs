@@ -11,6 +11,8 @@
 mod binary;
 mod text;
 
+use std::borrow::Cow;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::code::{RequestCode, ResponseCode};
@@ -403,6 +405,12 @@ pub fn encode_head(frame: &Frame, body: usize, out: &mut BytesMut) -> Result<(),
     out[start..start + LENGTH].copy_from_slice(&(total as u32).to_be_bytes());
     out[start + LENGTH..][..LENGTH].copy_from_slice(&(encoding << 24 | header as u32).to_be_bytes());
     Ok(())
+}
+
+/// A text of a header with invalid UTF-8 replaced, as RocketMQ reads it. The C++ and Go clients pass on any bytes as properties.
+fn lossy(bytes: &[u8]) -> Cow<'_, str> {
+    // The strict check is the faster one.
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 fn word_at(buffer: &[u8], at: usize) -> Option<u32> {

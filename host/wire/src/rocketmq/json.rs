@@ -66,13 +66,25 @@ pub fn parse(text: &[u8], limit: usize) -> Result<Value, JsonError> {
     Ok(value)
 }
 
-/// Reads a body.
+/// Reads a body. A member whose value is `null` counts as absent.
 ///
 /// # Errors
 /// When it is not JSON, or of another shape than `T`; the error names the key.
 pub fn from_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
-    let value = parse(body, MAX_VALUES)?;
+    let mut value = parse(body, MAX_VALUES)?;
+    remove_nulls(&mut value);
     serde_json::from_value(value).map_err(|error| JsonError::Shape(error.to_string()))
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.retain(|_, member| !member.is_null());
+            members.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
 }
 
 /// Writes a body.
@@ -92,7 +104,12 @@ impl<'a> Reader<'a> {
     pub(super) fn new(text: &'a [u8], limit: usize) -> Result<Self, JsonError> {
         let text =
             std::str::from_utf8(text).map_err(|error| JsonError::NotUtf8 { at: error.valid_up_to() })?;
-        Ok(Self { text, at: 0, left: limit, limit })
+        Ok(Self::of_text(text, limit))
+    }
+
+    /// As [`new`](Self::new), for a text that is known to be UTF-8.
+    pub(super) fn of_text(text: &'a str, limit: usize) -> Self {
+        Self { text, at: 0, left: limit, limit }
     }
 
     /// Checks that nothing but space is left.

@@ -1,5 +1,12 @@
 //! What a client says of itself every thirty seconds (34), or when it is asked (307).
+//!
+//! Clients rely on fastjson's conversions: the C++ client writes enum values as ordinals, and the C++ and Go clients write
+//! some numbers as strings.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// A client with its groups.
@@ -15,6 +22,9 @@ pub struct Heartbeat {
     /// Its groups of producers.
     #[serde(default)]
     pub producer_data_set: Vec<ProducerData>,
+    /// From 5.x: the subscriptions are left out because they have not changed.
+    #[serde(default)]
+    pub without_sub: bool,
 }
 
 /// A group of producers.
@@ -31,6 +41,9 @@ pub struct ProducerData {
 pub struct ConsumerData {
     /// Its name.
     pub group_name: String,
+    /// Whether the application or the client library fetches messages.
+    #[serde(default)]
+    pub consume_type: ConsumeType,
     /// Whether members share the messages.
     #[serde(default)]
     pub message_model: MessageModel,
@@ -51,7 +64,7 @@ pub struct ConsumerRunningInfo {
 }
 
 /// Whether the members of a group share the messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum MessageModel {
     /// Each message goes to one of them.
@@ -61,23 +74,61 @@ pub enum MessageModel {
     Broadcasting,
 }
 
+impl<'de> Deserialize<'de> for MessageModel {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let values = [("BROADCASTING", Self::Broadcasting), ("CLUSTERING", Self::Clustering)];
+        Scalar::deserialize(deserializer)?.one_of("messageModel", &values).map_err(D::Error::custom)
+    }
+}
+
+/// Who fetches messages. The broker only reports it to admin tools.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub enum ConsumeType {
+    /// The application.
+    #[serde(rename = "CONSUME_ACTIVELY")]
+    Pull,
+    /// The client library.
+    #[default]
+    #[serde(rename = "CONSUME_PASSIVELY")]
+    Push,
+}
+
+impl<'de> Deserialize<'de> for ConsumeType {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let values = [("CONSUME_ACTIVELY", Self::Pull), ("CONSUME_PASSIVELY", Self::Push)];
+        // The value is only displayed, so an unknown one must not keep a consumer out of its group.
+        Ok(Scalar::deserialize(deserializer)?.one_of("consumeType", &values).unwrap_or_default())
+    }
+}
+
 /// Where a group begins that has no offset yet. The client acts on it; here it is shown.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum ConsumeFrom {
     /// At the end.
     #[default]
-    #[serde(
-        rename = "CONSUME_FROM_LAST_OFFSET",
-        alias = "CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST",
-        alias = "CONSUME_FROM_MAX_OFFSET"
-    )]
+    #[serde(rename = "CONSUME_FROM_LAST_OFFSET")]
     LastOffset,
     /// At the beginning.
-    #[serde(rename = "CONSUME_FROM_FIRST_OFFSET", alias = "CONSUME_FROM_MIN_OFFSET")]
+    #[serde(rename = "CONSUME_FROM_FIRST_OFFSET")]
     FirstOffset,
     /// At a time.
     #[serde(rename = "CONSUME_FROM_TIMESTAMP")]
     Timestamp,
+}
+
+impl<'de> Deserialize<'de> for ConsumeFrom {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let values = [
+            ("CONSUME_FROM_LAST_OFFSET", Self::LastOffset),
+            ("CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST", Self::LastOffset),
+            ("CONSUME_FROM_MIN_OFFSET", Self::FirstOffset),
+            ("CONSUME_FROM_MAX_OFFSET", Self::LastOffset),
+            ("CONSUME_FROM_FIRST_OFFSET", Self::FirstOffset),
+            ("CONSUME_FROM_TIMESTAMP", Self::Timestamp),
+        ];
+        // The value is only displayed, so an unknown one must not keep a consumer out of its group.
+        Ok(Scalar::deserialize(deserializer)?.one_of("consumeFromWhere", &values).unwrap_or_default())
+    }
 }
 
 /// A topic and what is wanted of it.
@@ -96,7 +147,7 @@ pub struct SubscriptionData {
     #[serde(default, deserialize_with = "hashes")]
     pub code_set: Vec<i32>,
     /// The version: a time. The newest is in force.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "number")]
     pub sub_version: i64,
     /// What the expression is: `TAG`, which it is without saying so, or `SQL92`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -106,21 +157,48 @@ pub struct SubscriptionData {
     pub class_filter_mode: bool,
 }
 
-/// Numbers, as Java writes them, or texts, as the Go client does.
-fn hashes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<i32>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "a whole number of 32 bits")]
-    enum Hash {
-        Number(i32),
-        Text(String),
+/// A JSON value that clients write either as a number or as a string.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a whole number or a string")]
+enum Scalar {
+    Number(i64),
+    Text(String),
+}
+
+impl Scalar {
+    fn into_text(self) -> String {
+        match self {
+            Self::Number(number) => number.to_string(),
+            Self::Text(text) => text,
+        }
     }
-    let hashes = Vec::<Hash>::deserialize(deserializer)?.into_iter();
-    hashes
-        .map(|hash| match hash {
-            Hash::Number(number) => Ok(number),
-            Hash::Text(text) => text.parse().map_err(serde::de::Error::custom),
+
+    fn number<T: FromStr<Err: Display>>(self) -> Result<T, String> {
+        let text = self.into_text();
+        text.parse().map_err(|error| format!("{text:.100} is not a valid number: {error}"))
+    }
+
+    /// The enum value with this name, in any case, or with this ordinal. `values` are in Java's order.
+    fn one_of<T: Copy>(self, field: &str, values: &[(&str, T)]) -> Result<T, String> {
+        let text = self.into_text();
+        let found = match text.parse::<usize>() {
+            Ok(ordinal) => values.get(ordinal),
+            Err(_) => values.iter().find(|(name, _)| name.eq_ignore_ascii_case(&text)),
+        };
+        found.map(|(_, value)| *value).ok_or_else(|| {
+            let names: Vec<&str> = values.iter().map(|(name, _)| *name).collect();
+            format!("{field} is {text:.100}, expected one of {}", names.join(", "))
         })
-        .collect()
+    }
+}
+
+fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+    Scalar::deserialize(deserializer)?.number().map_err(D::Error::custom)
+}
+
+fn hashes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<i32>, D::Error> {
+    let hashes = Vec::<Scalar>::deserialize(deserializer)?.into_iter();
+    hashes.map(|hash| hash.number().map_err(D::Error::custom)).collect()
 }
 
 impl SubscriptionData {
@@ -160,6 +238,35 @@ mod tests {
         let body = br#"{"topic":"T","subString":"TagB","codeSet":["2598920","-1"],"subVersion":1}"#;
         assert_eq!(from_body::<SubscriptionData>(body).unwrap().code_set, [2_598_920, -1]);
         assert!(from_body::<SubscriptionData>(br#"{"topic":"T","codeSet":["a"]}"#).is_err());
+    }
+
+    #[test]
+    fn enum_values_are_read_by_name_or_ordinal() {
+        use {ConsumeFrom as From, ConsumeType as Type, MessageModel as Model};
+        let read = |kind: &str, model: &str, from: &str| {
+            let body = format!(
+                r#"{{"groupName":"G","consumeType":{kind},"messageModel":{model},"consumeFromWhere":{from},
+                "subscriptionDataSet":[{{"topic":"T","subVersion":"1700000000000","tagsSet":null}}]}}"#
+            );
+            from_body::<ConsumerData>(body.as_bytes())
+        };
+        for (kind, model, from, expected) in [
+            ("1", "1", "0", (Type::Push, Model::Clustering, From::LastOffset)),
+            ("0", "0", "4", (Type::Pull, Model::Broadcasting, From::FirstOffset)),
+            ("null", r#""BroadCasting""#, "5", (Type::Push, Model::Broadcasting, From::Timestamp)),
+            (
+                r#""CONSUME_ACTIVELY""#,
+                "null",
+                r#""UNKOWN""#,
+                (Type::Pull, Model::Clustering, From::LastOffset),
+            ),
+        ] {
+            let group = read(kind, model, from).unwrap();
+            assert_eq!((group.consume_type, group.message_model, group.consume_from_where), expected);
+            assert_eq!(group.subscription_data_set[0].sub_version, 1_700_000_000_000);
+        }
+        let error = read("1", "2", "0").unwrap_err();
+        assert_eq!(error.to_string(), "messageModel is 2, expected one of BROADCASTING, CLUSTERING");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{DecodeError, Encoding, Frame, Language};
+use super::{DecodeError, Encoding, Frame, Language, lossy};
 use crate::rocketmq::fields::Fields;
 use crate::rocketmq::json::{JsonError, Reader};
 
@@ -18,7 +18,8 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
         DecodeError::Json(JsonError::TooMany { .. }) => DecodeError::TooManyFields { limit },
         other => other,
     };
-    let mut reader = Reader::new(header, limit + MEMBERS)?;
+    let header = lossy(header);
+    let mut reader = Reader::of_text(&header, limit + MEMBERS);
     if !reader.is_at_object() {
         return Err(member("the whole", &reader.value(0)?, "an object"));
     }
