@@ -6,11 +6,13 @@
 //! | `queue` | one queue: appending, reading by offset, waiting for more |
 //! | `ledgers` | which offset lies where in the store |
 //! | `offsets` | how far each group has come, written down |
+//! | `groups` | lists and deletes groups, and stores their subscriptions |
 //! | `expiry` | deleting what is too old |
 //!
 //! What lies in a queue is bytes.
 
 mod expiry;
+mod groups;
 mod ledgers;
 mod offsets;
 mod queue;

@@ -323,6 +323,21 @@ impl GroupFilters {
         }
     }
 
+    /// Removes what a group has registered for itself, on all topics.
+    ///
+    /// # Errors
+    /// When a registration cannot be removed from the disk. Others may have been removed.
+    pub fn withdraw_group(&self, group: &str) -> Result<(), weir_extension::RemoveError> {
+        let suffix = format!("@{group}");
+        self.refused.lock().retain(|name, _| !name.ends_with(&suffix));
+        for info in self.extensions().list() {
+            if let Some(topic) = info.scope.as_deref().and_then(|scope| scope.strip_suffix(&suffix)) {
+                self.extensions().remove_from_group(&Scope::of_group(topic, group), &info.class)?;
+            }
+        }
+        Ok(())
+    }
+
     /// A consumer's connection is closed: what only it has sent may be superseded no more.
     pub fn gone(&self, member: u64) {
         self.members.lock().gone(member);

@@ -20,6 +20,8 @@ const MAX_OFFSETS: usize = 1_000_000;
 pub(super) struct Offsets {
     records: Records,
     state: Mutex<State>,
+    /// Held across the disk, before `state`, so that a write does not bring back a deleted offset.
+    writing: Mutex<()>,
     changed: Notify,
     stop: CancellationToken,
     /// Told when the task that writes has ended.
@@ -56,6 +58,7 @@ impl Offsets {
         let offsets = Arc::new(Self {
             records,
             state: Mutex::new(state),
+            writing: Mutex::new(()),
             changed: Notify::new(),
             stop: CancellationToken::new(),
             ended: Mutex::new(Some(ended)),
@@ -97,6 +100,31 @@ impl Offsets {
         Ok(())
     }
 
+    /// The groups with an offset in any queue but the `excluded` ones.
+    pub(super) fn groups(&self, excluded: &[TopicId]) -> BTreeSet<Arc<str>> {
+        let state = self.state.lock();
+        let queues = state.offsets.iter().filter(|(queue, _)| !excluded.contains(queue));
+        queues.flat_map(|(_, groups)| groups.keys().cloned()).collect()
+    }
+
+    /// The queues in which a group has an offset, without the `excluded` ones.
+    pub(super) fn queues_of(&self, group: &str, excluded: &[TopicId]) -> Vec<TopicId> {
+        let state = self.state.lock();
+        let queues = state.offsets.iter().filter(|(_, groups)| groups.contains_key(group));
+        queues.map(|(queue, _)| *queue).filter(|queue| !excluded.contains(queue)).collect()
+    }
+
+    /// Deletes an offset, durably. Blocks on the disk.
+    pub(super) fn delete(&self, group: &str, queue: TopicId) -> Result<(), BrokerError> {
+        let _writing = self.writing.lock();
+        self.records.delete_cursor(queue, group)?;
+        let mut state = self.state.lock();
+        if state.offsets.get_mut(&queue).and_then(|groups| groups.remove(group)).is_some() {
+            state.count -= 1;
+        }
+        Ok(())
+    }
+
     /// A queue is deleted: nobody has reached anything there.
     pub(super) fn forget(&self, queue: TopicId) {
         let mut state = self.state.lock();
@@ -109,6 +137,7 @@ impl Offsets {
     fn write(&self) {
         let dirty = std::mem::take(&mut self.state.lock().dirty);
         for (queue, group) in dirty {
+            let _writing = self.writing.lock();
             let Some(offset) = self.get(&group, queue) else { continue };
             if let Err(error) = self.records.put_cursor(queue, &group, &cursor(offset)) {
                 tracing::warn!(%group, %error, "an offset is not written; trying again");
