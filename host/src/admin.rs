@@ -81,6 +81,8 @@ pub(crate) struct Admin {
     pub(crate) bindings: Arc<Bindings>,
     /// The topics of RocketMQ clients.
     pub(crate) queues: Arc<Queues>,
+    /// The embedded RocketMQ broker, if it runs.
+    pub(crate) rocketmq: Option<Arc<crate::rocketmq::Service>>,
     pub(crate) config: Config,
     /// What registrations must bring; `None` where nothing is needed.
     pub(crate) token: Option<Token>,

@@ -8,18 +8,24 @@
 mod classes;
 mod clients;
 mod connection;
+mod deletion;
+mod diagnosis;
 mod errors;
 mod finding;
 mod groups;
+mod inventory;
 mod judging;
 mod later;
 mod locks;
 mod offsets;
+mod producers;
 mod progress;
 mod pull;
 mod route;
 mod selection;
 mod send;
+mod traffic;
+mod verdicts;
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,18 +38,27 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument, debug, info_span, warn};
 use weir_broker::Workers;
+use weir_broker::decisions::GroupDecisions;
 use weir_broker::queues::Queues;
 use weir_filter::GroupFilters;
+use weir_gateway::memory::Memory;
 use weir_gateway::rocketmq::{classes as registering, large};
 
 use crate::config::{Limits, Rocketmq};
 use crate::metrics::Metrics;
 use crate::pulsar::{Advertised, MOST_UNPACKED};
 
+pub(crate) use diagnosis::{Diagnosis, is_message_id};
 use groups::Groups;
 use later::Later;
 use locks::Locks;
+use producers::Producers;
 use selection::Compiled;
+use traffic::Traffic;
+pub(crate) use verdicts::trace_gateway;
+
+/// How many bodies are decompressed at a time, besides those that filters read.
+const MAX_DECOMPRESSIONS: usize = 4;
 
 /// What all connections share.
 pub(crate) struct Service {
@@ -51,6 +66,16 @@ pub(crate) struct Service {
     queues: Arc<Queues>,
     /// Who consumes what.
     groups: Groups,
+    /// The connected producers.
+    producers: Producers,
+    /// Message counts for admin tools.
+    traffic: Traffic,
+    /// What class filters decided recently.
+    decisions: GroupDecisions,
+    /// For the requests and responses of all connections.
+    memory: Memory,
+    /// See [`MAX_DECOMPRESSIONS`].
+    decompressing: Semaphore,
     /// Queues that one consumer has for itself.
     locks: Locks,
     /// What groups registered to be filtered by.
@@ -101,6 +126,7 @@ pub(crate) struct Setting {
     pub(crate) port: u16,
     pub(crate) tries: u32,
     pub(crate) metrics: Metrics,
+    pub(crate) decisions: GroupDecisions,
 }
 
 impl Service {
@@ -121,6 +147,7 @@ impl Service {
             port,
             tries,
             metrics,
+            decisions,
         } = setting;
         let later = Later::new(&queues, config.delay_levels.0.clone());
         Self {
@@ -135,6 +162,15 @@ impl Service {
             tries,
             queues,
             groups: Groups::default(),
+            producers: Producers::default(),
+            traffic: Traffic::new(later::now()),
+            decisions,
+            memory: Memory::new(
+                limits.pending_publish.bytes(),
+                limits.pending_deliveries.bytes(),
+                limits.all_deliveries.bytes(),
+            ),
+            decompressing: Semaphore::new(MAX_DECOMPRESSIONS),
             locks: Locks::default(),
             limits,
             largest_filter,
@@ -152,6 +188,15 @@ impl Service {
     /// How many bytes a message may have once it is unpacked, for filters that read it.
     fn largest_unpacked(&self) -> usize {
         self.limits.max_message_size.bytes().saturating_mul(MOST_UNPACKED)
+    }
+
+    /// Runs `work`, which decompresses bodies one at a time, on a blocking thread.
+    async fn decompress<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, errors::Refused> {
+        let _permit = self.decompressing.acquire().await;
+        offsets::blocking(|| Ok(work())).await
     }
 }
 
@@ -243,6 +288,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
     let connections = TaskTracker::new();
     let free = Arc::new(Semaphore::new(service.limits.connections));
+    service.restore_subscriptions().await;
     service.later.go_on(&service);
     let accept = |listener| accept(listener, &service, &free, &connections, &stop);
     let accepting = [listeners.name_server, listeners.broker, listeners.second].map(accept);
@@ -252,7 +298,8 @@ pub(crate) async fn serve(listeners: Listeners, service: Arc<Service>, stop: Can
             accept(listener).await;
         }
     };
-    tokio::join!(name_server, broker, second, filter_server);
+    let expiry = stop.run_until_cancelled(service.expire_subscriptions());
+    tokio::join!(name_server, broker, second, filter_server, expiry);
     connections.close();
     connections.wait().await;
     service.later.end().await;

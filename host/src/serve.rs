@@ -125,6 +125,7 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
     let gateway = gateway_listeners.map(|listeners| {
         tokio::spawn(gateway::serve(&house, &config, &advertised, &metrics, listeners, stop_clients.clone()))
     });
+    let mut rocketmq_service = None;
     let rocketmq_clients = match rocketmq_listeners {
         None => gateway,
         Some(listeners) => {
@@ -143,15 +144,18 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
                 advertised,
                 port,
                 metrics: metrics.clone(),
+                decisions: house.broker.group_decisions(),
             };
             let filters = GroupFilters::new(Arc::clone(&house.bindings), uploads);
             let (queues, workers) = (Arc::clone(&house.queues), Arc::clone(&house.workers));
             let service = Arc::new(rocketmq::Service::new(queues, filters, workers, setting));
+            rocketmq_service = Some(Arc::clone(&service));
             Some(tokio::spawn(rocketmq::serve(listeners, service, stop_clients.clone())))
         }
     };
     let admin = Arc::new(Admin {
         queues: Arc::clone(&house.queues),
+        rocketmq: rocketmq_service,
         broker: Arc::clone(&house.broker),
         extensions: Arc::clone(&house.extensions),
         listing: Arc::clone(&house.listing),

@@ -270,6 +270,11 @@ impl Broker {
         self.inner.engine.decisions.traces.follow(wanted)
     }
 
+    /// A decision log for RocketMQ groups. It shares its memory limit and its traces with the subscriptions.
+    pub fn group_decisions(&self) -> crate::decisions::GroupDecisions {
+        crate::decisions::GroupDecisions::new(Arc::clone(&self.inner.engine))
+    }
+
     pub(crate) fn catalogue(&self) -> &Catalogue {
         &self.inner.catalogue
     }

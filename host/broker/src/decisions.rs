@@ -7,6 +7,7 @@
 //! Growth: the books of all subscriptions together hold 16 MiB. When that is full, those that hold most give up
 //! what is oldest, first of batches that were accepted whole: what was not delivered is what people ask about.
 
+mod groups;
 mod traces;
 
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use weir_filter::{Failure, FilterVersion, Outcome};
 use weir_store::{MessagePlace, Position};
 
+pub use self::groups::{GroupBatch, GroupDecisions};
 pub(crate) use self::traces::Traces;
 pub use self::traces::{MAX_TRACES, Trace, Traced, Wanted};
 use crate::subscription::{Indexes, millis};

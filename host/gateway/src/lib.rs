@@ -6,8 +6,10 @@
 //! | module | does |
 //! | --- | --- |
 //! | [`rocketmq`] | finds the brokers of a cluster, is the filter server of each, and stands in front of them |
+//! | [`memory`] | limits on the requests and responses in memory, for each connection and in total |
 //! | [`outbox`] | what one connection has still to be sent, for every listener of weir |
 
+pub mod memory;
 mod metrics;
 pub mod outbox;
 pub mod rocketmq;

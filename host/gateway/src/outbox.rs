@@ -14,6 +14,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
+use crate::memory::Memory;
+
 /// The buffer in which small frames are gathered to one write. Larger frames pass it by.
 const WRITE_BUFFER: usize = 64 * 1024;
 
@@ -59,6 +61,7 @@ pub struct Writer<H = ()> {
     queue: mpsc::UnboundedReceiver<Queued<H>>,
     budget: Arc<Semaphore>,
     patience: Duration,
+    memory: Option<Memory>,
 }
 
 /// The connection is gone: nothing more will be written.
@@ -71,7 +74,7 @@ pub fn outbox<H>(bound: usize, patience: Duration) -> (Outbox<H>, Writer<H>) {
     let bound = u32::try_from(bound).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bound as usize));
     let (sender, receiver) = mpsc::unbounded_channel();
-    let writer = Writer { queue: receiver, budget: Arc::clone(&budget), patience };
+    let writer = Writer { queue: receiver, budget: Arc::clone(&budget), patience, memory: None };
     (Outbox { queue: sender, budget, bound }, writer)
 }
 
@@ -105,6 +108,13 @@ impl<H> Outbox<H> {
 }
 
 impl<H> Writer<H> {
+    /// Makes the writer give up a peer that stalls while other connections wait for this memory.
+    #[must_use]
+    pub fn yielding(mut self, memory: Memory) -> Self {
+        self.memory = Some(memory);
+        self
+    }
+
     /// Writes until every [`Outbox`] is dropped, or the peer is gone; then whoever waits is told.
     ///
     /// # Errors
@@ -113,27 +123,45 @@ impl<H> Writer<H> {
         // Our own, and no `BufWriter`: that gives up its whole buffer in one call, which a slow peer need
         // not take within `patience`.
         let mut gathered = Vec::with_capacity(WRITE_BUFFER);
+        let memory = self.memory.take();
         while let Some(first) = self.queue.recv().await {
             let mut next = Some(first);
             while let Some(queued) = next {
                 for part in [&queued.frame.head, &queued.frame.body] {
                     if gathered.len() + part.len() > WRITE_BUFFER {
-                        write_all(&mut socket, &gathered, self.patience).await?;
+                        write(&mut socket, &gathered, self.patience, memory.as_ref()).await?;
                         gathered.clear();
                     }
                     if part.len() > WRITE_BUFFER {
-                        write_all(&mut socket, part, self.patience).await?;
+                        write(&mut socket, part, self.patience, memory.as_ref()).await?;
                     } else {
                         gathered.extend_from_slice(part);
                     }
                 }
                 next = self.queue.try_recv().ok();
             }
-            write_all(&mut socket, &gathered, self.patience).await?;
+            write(&mut socket, &gathered, self.patience, memory.as_ref()).await?;
             gathered.clear();
             timeout(self.patience, socket.flush()).await??;
         }
         socket.shutdown().await
+    }
+}
+
+async fn write(
+    socket: &mut (impl AsyncWrite + Unpin),
+    bytes: &[u8],
+    patience: Duration,
+    memory: Option<&Memory>,
+) -> io::Result<()> {
+    let Some(memory) = memory else { return write_all(socket, bytes, patience).await };
+    tokio::select! {
+        biased;
+        written = write_all(socket, bytes, patience) => written,
+        () = memory.stall_timeout() => {
+            tracing::info!("closing a connection that does not read while others wait for memory");
+            Err(io::ErrorKind::TimedOut.into())
+        }
     }
 }
 

@@ -15,6 +15,7 @@
 //! | `relay` | a client's connection, and its counterpart |
 //! | `route` | where brokers are: what a name server says, with doors in their place |
 //! | [`classes`] | what consumers register to be filtered by |
+//! | [`frames`] | reads frames within a memory budget |
 //! | [`large`] | requests that are larger than any message |
 //! | `shared` | the same, in a folder that several instances share |
 //! | `pull` | pulls that a filter judges |
@@ -25,6 +26,7 @@
 
 pub mod classes;
 mod doors;
+pub mod frames;
 pub mod judging;
 mod keeping;
 pub mod large;
@@ -43,6 +45,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -50,9 +53,11 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument, debug, error, info_span, warn};
 use weir_filter::{GroupFilters, Workers};
 
+use crate::memory::Memory;
 use crate::metrics::{Counted, Metrics};
 use doors::Doors;
 pub use doors::Listeners;
+use judging::Verdicts;
 use relay::Counterpart;
 use remote::{Own, Reading, Remote};
 use shared::Shared;
@@ -70,13 +75,26 @@ pub struct Limits {
     pub filter: usize,
     /// Bytes of one connection that wait to be written to it; then whatever it comes from is not read.
     pub pending_output: usize,
-    /// Bytes of messages of one connection that are on their way to a filter; then the broker is not read.
+    /// Bytes of requests of one connection that are in memory; then the client is not read.
+    pub pending_requests: usize,
+    /// Bytes of messages of one connection that are on their way to a filter or the client; then the broker is not read.
     pub pending_deliveries: usize,
+    /// The same for all connections together.
+    pub all_deliveries: usize,
     /// How many bytes a message's body may have once it is unpacked, for filters that read it.
     pub largest_unpacked: usize,
     /// A client from which no whole frame comes for so long is closed, and so is a peer that takes nothing.
     pub idle: Duration,
 }
+
+impl Limits {
+    fn memory(&self) -> Memory {
+        Memory::new(self.pending_requests, self.pending_deliveries, self.all_deliveries)
+    }
+}
+
+/// Receives a topic, a group, messages, and the verdicts of the group's filter on them.
+pub type VerdictObserver = Box<dyn Fn(&str, &str, &[Bytes], &Verdicts) + Send + Sync>;
 
 /// How to be a gateway.
 pub struct Options {
@@ -92,6 +110,8 @@ pub struct Options {
     pub tries: u32,
     /// A folder in which instances share what groups register.
     pub registrations: Option<PathBuf>,
+    /// Called with the verdicts that took effect. It must not block.
+    pub on_verdicts: VerdictObserver,
     /// What is counted.
     pub metrics: Metrics,
 }
@@ -103,6 +123,8 @@ pub struct Gateway {
     /// The threads that ask it.
     workers: Arc<Workers>,
     options: Options,
+    /// For the requests and responses of all clients.
+    memory: Memory,
     /// What brokers know this instance by, whatever its connections; no other one has it.
     client_id: String,
     doors: Doors,
@@ -140,6 +162,7 @@ impl Gateway {
         let gateway = Arc::new(Self {
             filters,
             workers,
+            memory: options.limits.memory(),
             options,
             client_id,
             doors,
@@ -235,7 +258,7 @@ impl Gateway {
             Counterpart::Broker(door) => vec![door.broker_address()],
         };
         for address in addresses {
-            match Remote::connect(&address, &self.options.limits).await {
+            match Remote::connect(&address, &self.options.limits, &self.memory).await {
                 Ok(connected) => return Some(connected),
                 Err(error) => debug!(address, %error, "cannot be connected to"),
             }

@@ -93,12 +93,14 @@ fn line(line: &TraceLine) -> String {
 }
 
 fn in_words(traced: &Traced) -> model::Traced {
-    let Traced { topic, subscription, place, is_batched, decision } = traced;
-    let index = is_batched.then_some(place.index);
-    model::Traced {
-        topic: topic.to_string(),
-        subscription: subscription.clone(),
-        id: MessageId { position: place.position, partition: topic.partition(), index }.to_string(),
-        decision: told(decision),
-    }
+    let Traced { topic, subscription, place, is_batched, rocketmq_id, decision } = traced;
+    let (topic, id) = match rocketmq_id {
+        Some(id) => (topic.local().to_owned(), id.clone()),
+        None => {
+            let index = is_batched.then_some(place.index);
+            let id = MessageId { position: place.position, partition: topic.partition(), index };
+            (topic.to_string(), id.to_string())
+        }
+    };
+    model::Traced { topic, subscription: subscription.clone(), id, decision: told(decision) }
 }

@@ -6,11 +6,12 @@ use serde::Deserialize;
 use weir_broker::{Again, Decision, TopicName};
 use weir_client::admin::model::{self, JudgedAgain, Said, WhyMessage};
 
-use super::Shared;
 use super::api::{Api, get};
 use super::errors::Refusal;
 use super::names::Params;
 use super::quarantine::{MessageId, lying_in};
+use super::{Admin, Shared};
+use crate::rocketmq::{Diagnosis, is_message_id as is_rocketmq_id};
 
 pub(super) fn routes() -> Api {
     let why = get(why, "Where a message is, as a subscription sees it, and what filters decided about it");
@@ -22,7 +23,8 @@ pub(super) fn routes() -> Api {
 struct Asked {
     topic: TopicName,
     subscription: String,
-    message: MessageId,
+    /// A Pulsar message id, or a RocketMQ one: then `subscription` is a group.
+    message: String,
     /// Whether its filters are to judge it once more, for nobody.
     #[serde(default)]
     again: bool,
@@ -30,6 +32,10 @@ struct Asked {
 
 async fn why(State(admin): Shared, Params(asked): Params<Asked>) -> Result<Json<WhyMessage>, Refusal> {
     let Asked { topic, subscription, message, again } = asked;
+    if is_rocketmq_id(&message) {
+        return why_rocketmq(&admin, &topic, subscription, message, again).await.map(Json);
+    }
+    let message: MessageId = message.parse().map_err(Refusal::bad_request)?;
     let topic = lying_in(&admin, &topic, &message).await?;
     let why = topic.why(&subscription, message.position, message.index).await?;
     let (position, index) = (why.place.position, message.index);
@@ -50,6 +56,37 @@ async fn why(State(admin): Shared, Params(asked): Params<Asked>) -> Result<Json<
         remembered_since: why.remembered_since,
         again: again.map(told_again),
     }))
+}
+
+async fn why_rocketmq(
+    admin: &Admin,
+    topic: &TopicName,
+    group: String,
+    id: String,
+    again: bool,
+) -> Result<WhyMessage, Refusal> {
+    let Some(service) = &admin.rocketmq else {
+        return Err(Refusal::not_found(format!(
+            "{id} is a RocketMQ message id, and this server stores no RocketMQ messages; `weir filter trace` shows \
+             the verdicts of a gateway"
+        )));
+    };
+    // A RocketMQ topic has no namespace, so its name arrives with the default one.
+    let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
+    let Diagnosis { state, reason, filters, decisions, remembered_since, again } =
+        service.diagnose(topic, &group, &id, again).await?;
+    Ok(WhyMessage {
+        topic: topic.to_owned(),
+        subscription: group,
+        id,
+        state: state.to_owned(),
+        reason,
+        stored: true,
+        filters: filters.iter().map(ToString::to_string).collect(),
+        decisions: decisions.iter().map(told).collect(),
+        remembered_since,
+        again: again.map(told_again),
+    })
 }
 
 /// A decision as clients are told it.

@@ -17,8 +17,9 @@ pub(super) enum Message {
         /// The topic.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// The message, as clients print its id: ledger:entry:partition, and its number in a batch.
-        #[arg(value_name = "MESSAGE-ID", value_parser = arguments::message_or_chunks)]
+        /// The message, as clients print its id: ledger:entry:partition, and its number in a batch. Or a RocketMQ
+        /// message id: then the subscription is a group.
+        #[arg(value_name = "MESSAGE-ID", value_parser = message_id)]
         message: String,
         /// The subscription.
         #[arg(long, short = 's')]
@@ -41,6 +42,14 @@ impl Message {
                 Ok(())
             }
         }
+    }
+}
+
+fn message_id(text: &str) -> Result<String, String> {
+    if crate::rocketmq::is_message_id(text) {
+        Ok(text.to_owned())
+    } else {
+        arguments::message_or_chunks(text)
     }
 }
 

@@ -3,18 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_broker::queues::{QueueEntry, check_group_name, check_topic_name};
+use weir_broker::queues::{check_group_name, check_topic_name};
 use weir_extension::ClassName;
 use weir_filter::{Paused, Worker};
 use weir_gateway::rocketmq::classes::{awaited, register, remark, upload_of};
-use weir_gateway::rocketmq::judging::{Fate, as_witness};
-use weir_wire::rocketmq::Frame;
+use weir_gateway::rocketmq::judging::{Evaluated, as_witness};
 use weir_wire::rocketmq::header::{Header, RegisterFilterClass};
+use weir_wire::rocketmq::{Frame, Message};
 
-use super::Service;
 use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
-use super::later::{Aside, Subscriber};
 use super::offsets::blocking;
 use super::pull::{HeldUp, Looked, MAX_LOOKING, MAX_SCANNED, Pull};
 
@@ -39,7 +37,7 @@ impl Peer {
         Ok(Answer { remark: remark(is_in_force), ..Answer::done() })
     }
 
-    /// Looks at messages from an offset on, as [`scan`](super::pull::scan) does, and has the group's filter judge them.
+    /// Looks at messages from an offset on, as a pull with an expression does, and has the group's filter judge them.
     pub(super) async fn look(
         &self,
         pull: &Pull,
@@ -64,14 +62,19 @@ impl Peer {
         // What is judged and not sent is judged again: so as few as may be enough, and more when they are not.
         let mut chunk = chain.enough_for(pull.max).clamp(pull.max, MAX_JUDGED);
         while looked.next - from < MAX_SCANNED && start.elapsed() < MAX_LOOKING {
-            let (queue, reads, at) = (pull.queue.clone(), pull.reads, looked.next);
-            let read = move || {
-                let entries = queue.read(at, chunk, MAX_JUDGED_BYTES)?;
-                Ok(entries.into_iter().map(|entry| reads.fitted(entry)).collect::<Vec<_>>())
-            };
-            let entries = blocking(read).await?;
-            if entries.is_empty() {
+            if looked.next >= pull.queue.end() {
                 break;
+            }
+            // A pull that holds memory must not wait for more.
+            let reservation =
+                if looked.messages == 0 { Some(self.reserve_read().await?) } else { self.try_reserve_read() };
+            let Some(mut reservation) = reservation else { break };
+            let (queue, at) = (pull.queue.clone(), looked.next);
+            let entries = blocking(move || queue.read(at, chunk, MAX_JUDGED_BYTES)).await?;
+            let Some(first) = entries.first().map(|entry| entry.offset) else { break };
+            if !entries.iter().any(|entry| pull.converts(entry)) {
+                // The filter may be slow.
+                reservation.shrink(entries.iter().map(|entry| entry.bytes.len()).sum());
             }
             if chain.wants_witness() {
                 let queue = pull.queue.clone();
@@ -81,18 +84,18 @@ impl Peer {
                 let _ = service.judged(as_witness, chain.clone(), &pull.topic, newest).await;
             }
             let judged = service.judged(Worker::judge_turn, chain.clone(), &pull.topic, entries).await?;
-            let (entries, fates) = match judged {
+            let Evaluated { messages, fates, verdicts } = match judged {
                 Ok(judged) => judged,
                 Err(paused) => {
                     looked.held_up = Some(HeldUp::Paused(paused)).filter(|_| looked.messages == 0);
                     return Ok(looked);
                 }
             };
-            let mut aside = Vec::new();
-            let of = Subscriber { group: &pull.group, topic: &pull.topic, class: named };
-            let has_enough = service.sort(pull, of, &mut looked, &entries, fates, &mut aside)?;
-            // Before the client is told of an offset behind them.
-            service.set_aside(&pull.group, aside).await?;
+            let store_host = Message::id_of(&messages[0].bytes).map_or(self.store_host(), |id| id.store_host);
+            let has_enough = self.collect(pull, named, &mut looked, messages, fates, reservation).await?;
+            // The others are evaluated again by the next pull.
+            let passed = (first..looked.next).map(|offset| pull.queue.locator(offset));
+            service.record(&pull.topic, &pull.group, &verdicts, store_host, passed);
             let n = usize::try_from(looked.next - from).unwrap_or(usize::MAX);
             chain.let_through(looked.messages, n);
             if has_enough {
@@ -102,39 +105,6 @@ impl Peer {
             chunk = if looked.messages > 0 { left } else { chunk * 2 }.clamp(pull.max, MAX_JUDGED);
         }
         Ok(looked)
-    }
-}
-
-impl Service {
-    /// Takes what is wanted, puts aside what is not decided, and leaves the rest behind. Gives back whether the pull has
-    /// enough, or came to a message that has to stay where it is for a while.
-    fn sort(
-        &self,
-        pull: &Pull,
-        of: Subscriber<'_>,
-        looked: &mut Looked,
-        entries: &[QueueEntry],
-        fates: Vec<Fate>,
-        aside: &mut Vec<Aside>,
-    ) -> Result<bool, Refused> {
-        for (entry, fate) in entries.iter().zip(fates) {
-            match fate {
-                Fate::Wanted if !looked.take(&pull.queue, entry) => return Ok(true),
-                Fate::Wanted | Fate::Unwanted => {}
-                Fate::Unreached => return Ok(true),
-                Fate::Later(delay) => {
-                    aside.push(self.put_off(of, &entry.bytes, delay)?);
-                }
-                Fate::Broke(failure) => {
-                    aside.push(self.withhold(of, &entry.bytes, &failure)?);
-                }
-            }
-            looked.next = entry.offset + 1;
-            if looked.messages == pull.max {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 }
 

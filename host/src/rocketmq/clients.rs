@@ -5,9 +5,11 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use weir_broker::queues::{check_group_name, check_topic_name};
+use weir_broker::queues::{MAX_GROUP_NAME, MAX_QUEUE_TOPIC_NAME, check_group_name, check_topic_name};
 use weir_gateway::rocketmq::marks::RETRY;
-use weir_wire::rocketmq::body::{CheckClient, ConsumerList, ConsumerRunningInfo, Heartbeat, MessageModel};
+use weir_wire::rocketmq::body::{
+    CheckClient, ConsumerData, ConsumerList, ConsumerRunningInfo, Heartbeat, MessageModel,
+};
 use weir_wire::rocketmq::header::{GetConsumerRunningInfo, Group, Header, PullMessage, UnregisterClient};
 use weir_wire::rocketmq::json::{from_body, to_body};
 use weir_wire::rocketmq::{Frame, RequestCode};
@@ -23,13 +25,13 @@ const MAX_GROUPS_OF_CLIENT: usize = 1_000;
 const MAX_TOLD: usize = 300;
 
 /// The longest client id, in bytes.
-const MAX_CLIENT_ID: usize = 1_024;
+pub(super) const MAX_CLIENT_ID: usize = 1_024;
 
 impl Peer {
     /// A client is there, with its groups.
     pub(super) async fn heartbeat(self: &Arc<Self>, frame: &Frame) -> Result<Answer, Refused> {
         let heartbeat: Heartbeat = from_body(&frame.body)?;
-        let n = heartbeat.consumer_data_set.len();
+        let n = heartbeat.consumer_data_set.len().max(heartbeat.producer_data_set.len());
         if n > MAX_GROUPS_OF_CLIENT || heartbeat.client_id.len() > MAX_CLIENT_ID {
             let remark = format!(
                 "a client may be in {MAX_GROUPS_OF_CLIENT} groups and have an id of {MAX_CLIENT_ID} bytes; \
@@ -38,19 +40,53 @@ impl Peer {
             );
             return Err(Refused::new(Fault::Request, remark));
         }
+        if heartbeat.without_sub {
+            let remark = "heartbeats without subscriptions are not supported; turn off useHeartbeatV2";
+            return Err(Refused::new(Fault::NotServed, remark));
+        }
         self.version.store(frame.version, Ordering::Relaxed);
         *self.language.lock() = frame.language;
+        let producers = heartbeat.producer_data_set.into_iter().map(|group| group.group_name);
+        // A longer name cannot be a group's, and sending works without it.
+        let producers = producers.filter(|name| name.len() <= MAX_GROUP_NAME).collect();
+        self.service.producers.set(self, &heartbeat.client_id, producers);
+        let mut result = Ok(Answer::done());
         for group in &heartbeat.consumer_data_set {
-            check_group_name(&group.group_name)?;
-            // Messages of a group whose members each get all do not come again.
-            let retry = format!("{RETRY}{}", group.group_name);
-            if group.message_model == MessageModel::Clustering && self.service.queues.topic(&retry).is_none()
-            {
-                self.service.queues.create(&retry, 1).await?;
+            // One bad group must not keep the other groups of the client from consuming.
+            if let Err(refused) = self.join(&heartbeat.client_id, group).await {
+                result = result.and(Err(refused));
             }
-            self.service.groups.join(self, &heartbeat.client_id, group)?;
         }
-        Ok(Answer::done())
+        if self.closed.is_cancelled() {
+            // The connection was cleaned up while this request was under way.
+            self.leave();
+        }
+        self.service.save_subscriptions().await;
+        result
+    }
+
+    async fn join(self: &Arc<Self>, client: &str, group: &ConsumerData) -> Result<(), Refused> {
+        let name = &group.group_name;
+        check_group_name(name)?;
+        // Messages of a group whose members each get all do not come again.
+        if group.message_model == MessageModel::Clustering {
+            let longest = MAX_QUEUE_TOPIC_NAME - RETRY.len();
+            if name.len() > longest {
+                let remark = format!(
+                    "the group {name} cannot have a retry topic: its name has {} bytes, the limit is {longest}",
+                    name.len()
+                );
+                return Err(Refused::new(Fault::Request, remark));
+            }
+            self.service.queues.create(&format!("{RETRY}{name}"), 1).await?;
+        }
+        self.service.groups.join(self, client, group)
+    }
+
+    /// Removes the clients of this connection from all their groups.
+    pub(super) fn leave(&self) {
+        self.service.groups.leave(self.id);
+        self.service.producers.leave(self.id);
     }
 
     /// Asks a member of a group what it subscribes to, when its pulls know more than its heartbeats have told.
@@ -67,8 +103,9 @@ impl Peer {
             return;
         }
         let group = &pull.consumer_group;
-        let Some(client_id) = self.service.groups.client(group, self.id) else { return };
-        let header = GetConsumerRunningInfo { consumer_group: group.clone(), client_id };
+        // It is unknown until the first heartbeat on this connection. Java clients answer without it.
+        let client_id = self.service.groups.client(group, self.id).unwrap_or_default();
+        let header = GetConsumerRunningInfo { consumer_group: group.clone(), client_id, jstack_enable: None };
         let Some(answer) = self.ask(RequestCode::GetConsumerRunningInfo, &header).await else {
             *silent = Some(Instant::now() + ANSWERED);
             return;
@@ -77,13 +114,18 @@ impl Peer {
             Ok(info) => self.service.groups.update(group, &info.subscription_set),
             Err(error) => debug!(code = answer.code, %error, "a client does not say what it subscribes to"),
         }
+        self.service.save_subscriptions().await;
     }
 
     /// A client's group ends.
-    pub(super) fn unregister(&self, frame: &Frame) -> Result<Answer, Refused> {
+    pub(super) async fn unregister(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = UnregisterClient::read(&frame.fields)?;
         if let Some(group) = &header.consumer_group {
             self.service.groups.leave_group(&header.client_id, group);
+            self.service.save_subscriptions().await;
+        }
+        if let Some(group) = &header.producer_group {
+            self.service.producers.leave_group(self.id, group);
         }
         Ok(Answer::done())
     }

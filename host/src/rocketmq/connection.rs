@@ -11,26 +11,30 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
+use weir_gateway::memory::{Reservation, Share};
+use weir_gateway::outbox::{Closed, Outbox, Outgoing, outbox};
+use weir_gateway::rocketmq::frames::{Frames, RawFrame, SMALL_FRAME};
 use weir_gateway::rocketmq::large::{self, Large};
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::Header;
-use weir_wire::rocketmq::{Decoder, Fields, Frame, Language, Limits, RequestCode, ResponseCode};
+use weir_wire::rocketmq::message::MAX_BODY;
+use weir_wire::rocketmq::{Fields, Frame, Language, Limits, RequestCode, ResponseCode};
 
 use super::Service;
 use super::errors::{Fault, Refused};
-use super::progress::runtime_info;
-use crate::pulsar::outbox::{Closed, Outbox, Outgoing, outbox};
 
-/// Room that is made in the read buffer for each read.
-const READ_BUFFER: usize = 32 * 1024;
+/// The memory that is reserved for one read of the store: the largest message, and smaller ones before it.
+const READ_BYTES: usize = MAX_BODY + 512 * 1024;
+
+/// The longest remark of a response, in bytes. Remarks quote the request, which may be large.
+const MAX_REMARK: usize = 4 * 1024;
 
 /// What a frame may have beyond the largest message: its header.
 const FRAME_PADDING: usize = 256 * 1024;
@@ -62,7 +66,7 @@ impl From<large::Ended> for Ended {
     fn from(ended: large::Ended) -> Self {
         match ended {
             large::Ended::Socket(error) => Self::Socket(error),
-            large::Ended::Violation(error) => Self::Violation(error.to_string()),
+            large::Ended::Violation(_) | large::Ended::Stalled => Self::Violation(ended.to_string()),
         }
     }
 }
@@ -76,7 +80,12 @@ pub(super) struct Peer {
     pub(super) local: SocketAddr,
     /// The peer's own.
     pub(super) remote: SocketAddr,
-    outbox: Outbox,
+    /// A frame keeps the reservations of its request and its body until it is written.
+    outbox: Outbox<[Option<Reservation>; 2]>,
+    /// For stored messages, and the responses that are made of them.
+    responses: Share,
+    /// For other large responses, which must not compete with the connection's own pulls.
+    lists: Share,
     /// As many permits as there may be pulls that wait for messages.
     pub(super) waiting: Arc<Semaphore>,
     /// As many permits as there may be bytes sent and not yet durable.
@@ -103,17 +112,40 @@ pub(super) struct Answer {
     pub(super) remark: Option<String>,
     pub(super) fields: Fields,
     pub(super) body: Bytes,
+    /// The memory of `body`, if it was reserved in advance.
+    pub(super) reservation: Option<Reservation>,
+}
+
+/// What a request holds until its response is queued, so that a client that does not read is not read either.
+pub(super) struct Permits {
+    /// One of `limits.pending-requests`.
+    pub(super) working: Option<OwnedSemaphorePermit>,
+    /// Replaces `working` while a pull waits for messages.
+    pub(super) waiting: Option<OwnedSemaphorePermit>,
+    /// The memory of the request's frame.
+    pub(super) frame: Option<Reservation>,
 }
 
 impl Answer {
     /// Done, and nothing to say.
     pub(super) fn done() -> Self {
-        Self { code: ResponseCode::Success, remark: None, fields: Fields::new(), body: Bytes::new() }
+        Self {
+            code: ResponseCode::Success,
+            remark: None,
+            fields: Fields::new(),
+            body: Bytes::new(),
+            reservation: None,
+        }
     }
 
     /// Done, with this header.
     pub(super) fn header(header: &impl Header) -> Self {
         Self { fields: header.write(), ..Self::done() }
+    }
+
+    /// Done, with this JSON body.
+    pub(super) fn json(body: &serde_json::Value) -> Self {
+        Self::body(body.to_string().into_bytes())
     }
 
     /// Done, with this body.
@@ -124,7 +156,8 @@ impl Answer {
 
 impl From<Refused> for Answer {
     fn from(refused: Refused) -> Self {
-        Self { code: refused.code, remark: Some(refused.remark), ..Self::done() }
+        let remark = refused.remark[..refused.remark.floor_char_boundary(MAX_REMARK)].to_owned();
+        Self { code: refused.code, remark: Some(remark), ..Self::done() }
     }
 }
 
@@ -144,13 +177,15 @@ pub(super) async fn run(
     let idle = limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES);
     let (reader, writer_half) = socket.into_split();
     let (outbox, writer) = outbox(limits.pending_output.bytes(), idle);
-    let mut writing = tokio::spawn(writer.run(writer_half));
+    let mut writing = tokio::spawn(writer.yielding(service.memory.clone()).run(writer_half));
     let peer = Arc::new(Peer {
         id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
         service: Arc::clone(service),
         local,
         remote,
         outbox,
+        responses: service.memory.responses.share(),
+        lists: service.memory.responses.share(),
         waiting: Arc::new(Semaphore::new(limits.handles_per_connection.min(Semaphore::MAX_PERMITS))),
         publishing: Arc::new(Semaphore::new(limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS))),
         closed: CancellationToken::new(),
@@ -178,7 +213,7 @@ pub(super) async fn run(
         }
     }
     peer.closed.cancel();
-    service.groups.leave(peer.id);
+    peer.leave();
     service.filters.gone(peer.id);
     requests.close();
     if written {
@@ -193,7 +228,7 @@ pub(super) async fn run(
         drop(peer);
         writing.await
     };
-    if tokio::time::timeout(patience, finish).await.is_err() {
+    if timeout(patience, finish).await.is_err() {
         abort.abort();
     }
 }
@@ -201,139 +236,117 @@ pub(super) async fn run(
 impl Peer {
     /// The broker's address, as this peer reaches it.
     pub(super) fn store_host(&self) -> SocketAddr {
-        SocketAddr::new(self.local.ip(), self.service.port)
+        SocketAddr::new(self.local.ip().to_canonical(), self.service.port)
+    }
+
+    /// Waits for the memory that one read of the store may take. The caller must not hold any of it already.
+    pub(super) async fn reserve_read(&self) -> Result<Reservation, Refused> {
+        tokio::select! {
+            biased;
+            reservation = self.responses.reserve(READ_BYTES) => Ok(reservation),
+            () = self.closed.cancelled() => Err(Refused::internal(&Closed)),
+        }
+    }
+
+    /// As [`reserve_read`](Self::reserve_read), without waiting.
+    pub(super) fn try_reserve_read(&self) -> Option<Reservation> {
+        self.responses.try_reserve(READ_BYTES)
     }
 
     async fn read(
         self: &Arc<Self>,
-        mut socket: OwnedReadHalf,
+        socket: OwnedReadHalf,
         idle: Duration,
         requests: &TaskTracker,
     ) -> Result<(), Ended> {
         let limits = &self.service.limits;
-        let decoder = Decoder::new(Limits {
-            frame: limits.max_message_size.bytes().saturating_add(FRAME_PADDING),
-            ..Limits::default()
-        });
+        let frame = limits.max_message_size.bytes().saturating_add(FRAME_PADDING);
+        let memory = self.service.memory.requests.share();
+        let mut frames = Frames::new(socket, Limits { frame, ..Limits::default() }, memory);
         // As many permits as there may be requests that are worked on.
         let working = Arc::new(Semaphore::new(limits.pending_requests));
-        let mut buffer = BytesMut::new();
-        let (mut last_frame, mut has_asked) = (Instant::now(), false);
+        let silent = |_elapsed| Ended::Violation(format!("no whole frame came for {idle:?}"));
+        let mut has_asked = false;
         loop {
-            match decoder.decode(&mut buffer) {
-                Ok(None) => {}
-                Ok(Some(frame)) => {
-                    last_frame = Instant::now();
-                    if frame.is_response() {
-                        match self.asked.lock().remove(&frame.opaque) {
-                            // Whoever asked may wait no more.
-                            Some(asked) => drop(asked.send(frame)),
-                            None => debug!(opaque = frame.opaque, "a response came; nothing was asked"),
-                        }
-                        continue;
-                    }
-                    has_asked = true;
-                    let permit = Arc::clone(&working).acquire_owned().await;
-                    let permit = permit.map_err(|_never_closed| Closed)?;
-                    self.start(frame, permit, requests).await?;
+            let RawFrame { bytes, reservation } = match timeout(idle, frames.next()).await.map_err(silent)? {
+                Ok(Some(raw)) => raw,
+                Ok(None) => return Ok(()),
+                Err(large::Ended::Violation(DecodeError::FrameTooLarge { .. })) if has_asked => {
+                    timeout(idle, self.read_large(&mut frames, requests)).await.map_err(silent)??;
                     continue;
                 }
-                Err(DecodeError::FrameTooLarge { .. }) if has_asked => {
-                    let reading = self.read_large(&decoder, &mut socket, &mut buffer, requests);
-                    let Ok(read) = tokio::time::timeout(idle, reading).await else {
-                        return Err(Ended::Violation(format!("no whole frame came for {idle:?}")));
-                    };
-                    read?;
-                    last_frame = Instant::now();
-                    continue;
-                }
-                Err(error) => return Err(Ended::Violation(error.to_string())),
-            }
-            buffer.reserve(READ_BUFFER);
-            let read = tokio::time::timeout_at(last_frame + idle, socket.read_buf(&mut buffer));
-            let Ok(read) = read.await else {
-                return Err(Ended::Violation(format!("no whole frame came for {idle:?}")));
+                Err(ended) => return Err(ended.into()),
             };
-            if read? == 0 {
-                return Ok(());
+            let frame = frames.decoder().read(bytes).map_err(large::Ended::from)?;
+            if frame.is_response() {
+                match self.asked.lock().remove(&frame.opaque) {
+                    // Whoever asked may wait no more.
+                    Some(asked) => drop(asked.send(frame)),
+                    None => debug!(opaque = frame.opaque, "a response came; nothing was asked"),
+                }
+                continue;
             }
+            has_asked = true;
+            let permit = Arc::clone(&working).acquire_owned().await.map_err(|_never_closed| Closed)?;
+            let permits = Permits { working: Some(permit), waiting: None, frame: reservation };
+            self.start(frame, permits, requests).await;
         }
     }
 
     /// Takes a request that is larger than any message may be.
-    async fn read_large(
-        self: &Arc<Self>,
-        decoder: &Decoder,
-        socket: &mut OwnedReadHalf,
-        buffer: &mut BytesMut,
-        requests: &TaskTracker,
-    ) -> Result<(), Ended> {
+    async fn read_large(self: &Arc<Self>, frames: &mut Frames, requests: &TaskTracker) -> Result<(), Ended> {
         let service = &self.service;
-        match large::read(decoder, socket, buffer, service.largest_filter, &service.large).await? {
+        match frames.large(service.largest_filter, &service.large).await? {
             Large::Filter(frame, place) => {
                 let peer = Arc::clone(self);
                 requests.spawn(async move {
                     let answer = peer.register_class(&frame).await;
-                    peer.answer(&frame, answer).await;
+                    peer.answer(&frame, answer, None).await;
                     drop(place);
                 });
             }
             Large::Refused(request, remark) => {
-                self.answer(&request, Err(Refused::new(Fault::Message, remark))).await;
+                self.answer(&request, Err(Refused::new(Fault::Message, remark)), None).await;
             }
         }
         Ok(())
     }
 
     /// Starts what a request asks for. Messages are put into their queue before this returns.
-    async fn start(
-        self: &Arc<Self>,
-        mut frame: Frame,
-        permit: OwnedSemaphorePermit,
-        requests: &TaskTracker,
-    ) -> Result<(), Closed> {
-        let code = RequestCode::of(frame.code);
-        if let Some(
-            send @ (RequestCode::SendMessage | RequestCode::SendMessageV2 | RequestCode::SendBatchMessage),
-        ) = code
-        {
-            let sending = self.send(send, &frame).await;
-            let peer = Arc::clone(self);
-            requests.spawn(async move {
-                let answer = match sending {
-                    Ok(sending) => sending.await,
-                    Err(refused) => Err(refused),
-                };
-                peer.answer(&frame, answer).await;
-                drop(permit);
-            });
-            return Ok(());
-        }
+    async fn start(self: &Arc<Self>, mut frame: Frame, mut permits: Permits, requests: &TaskTracker) {
         let peer = Arc::clone(self);
-        if let Some(RequestCode::PullMessage | RequestCode::LitePullMessage) = code {
-            // One that waits lets go of its permit, and of whatever else came with it.
-            let fields = std::mem::take(&mut frame.fields);
-            frame.body = Bytes::new();
-            requests.spawn(async move {
-                let answer = peer.pull(fields, frame.version, permit).await;
-                peer.answer(&frame, answer).await;
-            });
-            return Ok(());
-        }
-        // What it brings along is kept until it is registered.
-        let kept = match code {
-            Some(RequestCode::RegisterMessageFilterClass) => Some(self.publish(frame.body.len()).await?),
-            _ => None,
+        match RequestCode::of(frame.code) {
+            Some(
+                send
+                @ (RequestCode::SendMessage | RequestCode::SendMessageV2 | RequestCode::SendBatchMessage),
+            ) => {
+                let sending = self.send(send, &frame).await;
+                frame.body = Bytes::new();
+                requests.spawn(async move {
+                    let answer = match sending {
+                        Ok(sending) => sending.await,
+                        Err(refused) => Err(refused),
+                    };
+                    peer.answer(&frame, answer, Some(permits)).await;
+                })
+            }
+            Some(RequestCode::PullMessage | RequestCode::LitePullMessage) => {
+                // One that waits lets go of its permit, and of whatever else came with it.
+                let fields = std::mem::take(&mut frame.fields);
+                (frame.body, frame.remark) = (Bytes::new(), None);
+                requests.spawn(async move {
+                    let answer = peer.pull(fields, frame.version, &mut permits).await;
+                    peer.answer(&frame, answer, Some(permits)).await;
+                })
+            }
+            code => requests.spawn(async move {
+                let answer = match code {
+                    Some(code) => peer.handle(code, &frame).await,
+                    None => Err(Refused::not_served(frame.code)),
+                };
+                peer.answer(&frame, answer, Some(permits)).await;
+            }),
         };
-        requests.spawn(async move {
-            let answer = match code {
-                Some(code) => peer.handle(code, &frame).await,
-                None => Err(Refused::not_served(frame.code)),
-            };
-            peer.answer(&frame, answer).await;
-            drop((permit, kept));
-        });
-        Ok(())
     }
 
     /// Waits until so many bytes more may be there that were sent and are not yet durable; they count until what it gives
@@ -352,12 +365,14 @@ impl Peer {
             RequestCode::GetAllTopicListFromNameServer => Ok(self.topics()),
             RequestCode::UpdateAndCreateTopic => self.create_topic(frame).await,
             RequestCode::HeartBeat => self.heartbeat(frame).await,
-            RequestCode::UnregisterClient => self.unregister(frame),
+            RequestCode::UnregisterClient => self.unregister(frame).await,
             RequestCode::RegisterMessageFilterClass => self.register_class(frame).await,
             RequestCode::ConsumerSendMsgBack => self.send_back(frame).await,
             RequestCode::DeleteTopicInBroker => self.delete_topic(frame).await,
             // The name server forgot it with the broker.
             RequestCode::DeleteTopicInNameServer => Ok(Answer::done()),
+            // Tools send it when they delete a topic. There is nothing to delete, as storing such settings is refused.
+            RequestCode::DeleteKvConfig => Ok(Answer::done()),
             RequestCode::GetConsumerListByGroup => self.members(frame),
             RequestCode::CheckClientConfig => self.check_client(frame),
             RequestCode::LockBatchMq => self.lock(frame),
@@ -370,7 +385,7 @@ impl Peer {
             RequestCode::GetMinOffset => self.min_offset(frame),
             RequestCode::SearchOffsetByTimestamp => self.offset_at(frame).await,
             RequestCode::GetEarliestMsgStoreTime => self.earliest_time(frame).await,
-            RequestCode::GetBrokerRuntimeInfo => Ok(runtime_info()),
+            RequestCode::GetBrokerRuntimeInfo => Ok(self.runtime_info()),
             RequestCode::QueryTopicConsumeByWho => self.groups_of(frame),
             RequestCode::GetTopicStatsInfo => self.topic_stats(frame).await,
             RequestCode::GetTopicConfig => self.topic_config(frame),
@@ -378,25 +393,65 @@ impl Peer {
             RequestCode::GetConsumerRunningInfo => self.running_info(frame).await,
             RequestCode::GetConsumerConnectionList => self.connections(frame),
             RequestCode::InvokeBrokerToResetOffset => self.reset_offsets(frame).await,
+            RequestCode::DeleteSubscriptionGroup => self.delete_group(frame).await,
+            RequestCode::GetAllTopicConfig => Ok(self.all_topic_configs()),
+            RequestCode::GetTopicsByCluster => self.topics_of_cluster(frame),
+            RequestCode::GetSystemTopicListFromNameServer | RequestCode::GetSystemTopicListFromBroker => {
+                Ok(self.system_topics())
+            }
+            RequestCode::GetAllSubscriptionGroupConfig => Ok(self.all_group_configs()),
+            RequestCode::GetSubscriptionGroupConfig => Self::group_config(frame),
+            RequestCode::QueryTopicsByConsumer => self.topics_of_group(frame),
+            RequestCode::QuerySubscriptionByConsumer => self.subscription_of_group(frame),
+            RequestCode::GetProducerConnectionList => self.producer_connections(frame),
+            RequestCode::GetAllProducerInfo => Ok(self.all_producers()),
+            RequestCode::ViewBrokerStatsData => self.traffic_stats(frame),
             other => Err(Refused::not_served(other.number())),
         }
     }
 
-    async fn answer(&self, request: &Frame, answer: Result<Answer, Refused>) {
-        let answer = answer.unwrap_or_else(|refused| {
+    async fn answer(&self, request: &Frame, answer: Result<Answer, Refused>, mut permits: Option<Permits>) {
+        let answer = answer.and_then(|answer| self.within_budget(answer)).unwrap_or_else(|refused| {
             debug!(request = request.code, code = ?refused.code, remark = refused.remark, "refused");
             refused.into()
         });
         if request.is_one_way() {
             return;
         }
-        let Answer { code, remark, fields, body } = answer;
+        let Answer { code, remark, fields, body, reservation } = answer;
         let frame = Frame { fields, ..request.response(code, remark) };
+        // The request's memory covers a header that grows with the request, such as the ids of a batch.
+        let of_request = permits.as_mut().and_then(|permits| permits.frame.take());
         // Gone: then nobody wants to know.
-        let _gone = self.send_frame(&frame, body).await;
+        let _gone = self.send_frame(&frame, body, [of_request, reservation]).await;
     }
 
-    async fn send_frame(&self, frame: &Frame, body: Bytes) -> Result<(), Closed> {
+    /// Makes the reservation of a response match its body. A large body for which there is no memory is refused.
+    fn within_budget(&self, mut answer: Answer) -> Result<Answer, Refused> {
+        let size = answer.body.len();
+        match &mut answer.reservation {
+            Some(reservation) => reservation.shrink(size),
+            None if size < SMALL_FRAME => {}
+            None => {
+                let busy = || {
+                    let remark = format!(
+                        "there is no memory for a response of {size} bytes (limits.pending-deliveries, \
+                         limits.all-deliveries); try again"
+                    );
+                    Refused::new(Fault::TooMany, remark)
+                };
+                answer.reservation = Some(self.lists.try_reserve(size).ok_or_else(busy)?);
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn send_frame(
+        &self,
+        frame: &Frame,
+        body: Bytes,
+        reservations: [Option<Reservation>; 2],
+    ) -> Result<(), Closed> {
         let mut head = BytesMut::new();
         if let Err(error) = encode_head(frame, body.len(), &mut head) {
             info!(%error, "an answer is too large");
@@ -411,7 +466,7 @@ impl Peer {
             let _written = encode_head(&refused, 0, &mut head);
             return self.outbox.send(head.freeze()).await;
         }
-        self.outbox.send(Outgoing { head: head.freeze(), body }).await
+        self.outbox.deliver(Outgoing { head: head.freeze(), body }, reservations).await
     }
 
     /// Asks the peer something and waits for its answer, for [`ANSWERED`] at most: not every client knows every question.
@@ -421,11 +476,11 @@ impl Peer {
         self.asked.lock().insert(opaque, asked);
         let question = Frame::request(code, opaque, header.write());
         let asking = async {
-            self.send_frame(&question, Bytes::new()).await.ok()?;
+            self.send_frame(&question, Bytes::new(), [None, None]).await.ok()?;
             answer.await.ok()
         };
         let answer = tokio::select! {
-            answer = tokio::time::timeout(ANSWERED, asking) => answer.ok().flatten(),
+            answer = timeout(ANSWERED, asking) => answer.ok().flatten(),
             () = self.closed.cancelled() => None,
         };
         self.asked.lock().remove(&opaque);
@@ -446,7 +501,7 @@ impl Peer {
         tokio::spawn(async move {
             let closed = peer.closed.clone();
             tokio::select! {
-                _told = peer.send_frame(&frame, body) => {}
+                _told = peer.send_frame(&frame, body, [None, None]) => {}
                 () = closed.cancelled() => {}
             }
         });

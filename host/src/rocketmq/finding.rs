@@ -13,12 +13,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use tokio::sync::SemaphorePermit;
 use tracing::warn;
-use weir_broker::queues::{Queue, QueueEntry};
+use weir_broker::queues::{Queue, QueueEntry, QueueTopic};
 use weir_broker::{BrokerError, Search};
 use weir_wire::rocketmq::header::{Header, QueryMessage, QueryResult};
 use weir_wire::rocketmq::{Frame, Message, properties};
 
+use super::Service;
 use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
 use super::offsets::{blocking, signed};
@@ -35,6 +37,9 @@ const MAX_LOOKING: Duration = Duration::from_secs(10);
 /// The most messages that are found. RocketMQ: `defaultQueryMaxNum`, 32, and `maxMsgsNumBatch`, 64.
 const MAX_FOUND: usize = 64;
 
+/// The most messages that a query by a producer's id finds. RocketMQ: `defaultQueryMaxNum`.
+const MAX_COPIES: usize = 32;
+
 /// The most bytes that are found, after the first message.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 
@@ -47,6 +52,8 @@ const STEP_BYTES: usize = 16 * 1024 * 1024;
 /// What is looked for.
 struct Wanted {
     key: String,
+    /// The properties that it is compared with.
+    properties: &'static [&'static str],
     times: Range<i64>,
     most: usize,
 }
@@ -68,10 +75,11 @@ impl Wanted {
     /// When a message was stored, if it is one.
     fn is(&self, stored: &[u8]) -> Option<i64> {
         let message = Message::decode(&mut &*stored).ok()?;
-        let has = |name| properties::get(message.properties, name);
-        let is = self.times.contains(&message.store_timestamp)
-            && (has(properties::UNIQUE_KEY) == Some(&self.key)
-                || has(properties::KEYS).is_some_and(|keys| keys.split(' ').any(|key| key == self.key)));
+        let has_key = |name: &&str| match properties::get(message.properties, name) {
+            Some(keys) if *name == properties::KEYS => keys.split(' ').any(|key| key == self.key),
+            value => value == Some(&self.key),
+        };
+        let is = self.times.contains(&message.store_timestamp) && self.properties.iter().any(has_key);
         is.then_some(message.store_timestamp)
     }
 
@@ -161,25 +169,69 @@ fn look_at(
     Ok(next.max(range.start + 1))
 }
 
+impl Service {
+    /// Waits until one more search may run.
+    async fn search_permit(&self) -> Result<SemaphorePermit<'_>, Refused> {
+        let permit = tokio::time::timeout(PATIENCE, self.finding.acquire()).await.ok().and_then(Result::ok);
+        permit.ok_or_else(|| {
+            Refused::new(Fault::TooMany, "others look for messages by their keys; try again later")
+        })
+    }
+
+    /// The physical offset of the newest message of a topic to which its producer gave this id.
+    pub(super) async fn find_unique_key(
+        &self,
+        topic: &QueueTopic,
+        key: &str,
+    ) -> Result<Option<i64>, Refused> {
+        let properties = &[properties::UNIQUE_KEY];
+        let (queues, wanted) =
+            (queues_of(topic), Wanted { key: key.to_owned(), properties, times: 0..i64::MAX, most: 1 });
+        let _permit = self.search_permit().await?;
+        let found = blocking(move || look_through(&queues, &wanted)).await?;
+        Ok(Message::id_of(&found.messages).map(|id| id.physical_offset))
+    }
+}
+
+fn queues_of(topic: &QueueTopic) -> Vec<Arc<Queue>> {
+    (0..topic.len()).filter_map(|number| topic.queue(number).cloned()).collect()
+}
+
 impl Peer {
     /// The messages of a topic that have a key, or this id.
     pub(super) async fn query(&self, frame: &Frame) -> Result<Answer, Refused> {
-        let QueryMessage { topic, key, max_num, begin_timestamp, end_timestamp } =
-            QueryMessage::read(&frame.fields)?;
+        let QueryMessage {
+            topic,
+            key,
+            max_num,
+            begin_timestamp,
+            end_timestamp,
+            is_unique_key,
+            index_type,
+            last_key,
+        } = QueryMessage::read(&frame.fields)?;
+        let refuse = |remark| Err(Refused::new(Fault::Request, remark));
         let topic = self.service.queues.topic(&topic).ok_or_else(|| Refused::no_topic(&topic))?;
-        let queues: Vec<_> = (0..topic.len()).filter_map(|number| topic.queue(number).cloned()).collect();
-        let most = usize::try_from(max_num).unwrap_or(0).clamp(1, MAX_FOUND);
-        let wanted = Wanted { key, times: begin_timestamp..end_timestamp.saturating_add(1), most };
-        let one_of_few = tokio::select! {
-            one_of_few = tokio::time::timeout(PATIENCE, self.service.finding.acquire()) => one_of_few,
-            () = self.closed.cancelled() => return Err(Refused::internal(&"its client is gone")),
+        let properties: &[&str] = match index_type.as_deref().unwrap_or_default() {
+            // Clients send `K` by default, and RocketMQ's index has both kinds under it.
+            "" | "K" => &[properties::KEYS, properties::UNIQUE_KEY],
+            "U" => &[properties::UNIQUE_KEY],
+            "T" => &[properties::TAGS],
+            other => return refuse(format!("indexType is {other}, expected K, U or T")),
         };
-        let Ok(_one_of_few) = one_of_few else {
-            return Err(Refused::new(
-                Fault::TooMany,
-                "others look for messages by their keys; try again later",
-            ));
+        if last_key.is_some_and(|key| !key.is_empty()) {
+            return refuse("lastKey is not supported; narrow the query with endTimestamp".to_owned());
+        }
+        let most = match usize::try_from(max_num) {
+            _ if is_unique_key == Some(true) => MAX_COPIES,
+            Ok(most @ 1..) => most.min(MAX_FOUND),
+            _ => return refuse(format!("maxNum is {max_num}, expected at least 1")),
         };
+        let wanted =
+            Wanted { key, properties, times: begin_timestamp..end_timestamp.saturating_add(1), most };
+        let permit = self.closed.run_until_cancelled(self.service.search_permit()).await;
+        let _permit = permit.ok_or_else(|| Refused::internal(&"its client is gone"))??;
+        let (queues, reservation) = (queues_of(&topic), self.reserve_read().await?);
         let found = blocking(move || look_through(&queues, &wanted)).await?;
         if found.messages.is_empty() {
             let remark = match found.is_all {
@@ -191,6 +243,6 @@ impl Peer {
         // There is no index that could lag behind.
         let header =
             QueryResult { index_last_update_timestamp: end_timestamp, index_last_update_phyoffset: 0 };
-        Ok(Answer { body: found.messages.into(), ..Answer::header(&header) })
+        Ok(Answer { body: found.messages.into(), reservation: Some(reservation), ..Answer::header(&header) })
     }
 }

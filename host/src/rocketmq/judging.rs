@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_broker::queues::QueueEntry;
 use weir_filter::{Chain, Paused};
-use weir_gateway::rocketmq::judging::{Ask, Batch, Fate, judge};
+use weir_gateway::rocketmq::judging::{Ask, Batch, Evaluated, judge};
 
 use super::Service;
 use super::errors::Refused;
@@ -18,7 +18,7 @@ impl Service {
         chain: Arc<Chain>,
         topic: &str,
         messages: Vec<QueueEntry>,
-    ) -> Result<Result<(Vec<QueueEntry>, Vec<Fate>), Paused>, Refused> {
+    ) -> Result<Result<Evaluated<QueueEntry>, Paused>, Refused> {
         let batch = Batch {
             topic: topic.to_owned(),
             messages,

@@ -29,18 +29,19 @@ use super::Service;
 use super::connection::{Answer, Peer};
 use super::errors::Refused;
 use super::offsets::signed;
+use super::traffic::Event;
 
 /// The topic of what waits, a queue a level. RocketMQ's own name for it: `TopicValidator.RMQ_SYS_SCHEDULE_TOPIC`.
 pub(super) const TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
 /// The group whose offsets say what has come out.
-const GROUP: &str = "SCHEDULE";
+pub(super) const GROUP: &str = "SCHEDULE";
 
 /// What stands in front of a group's name in that of the topic for messages that do not come again.
 pub(super) const DEAD: &str = "%DLQ%";
 
 /// How often a message comes again that a consumer gives back, unless it says so itself. RocketMQ: `retryMaxTimes`.
-const MAX_RECONSUME_TIMES: i32 = 16;
+pub(super) const MAX_RECONSUME_TIMES: i32 = 16;
 
 /// A message that a consumer gives back for the first time waits for this level. RocketMQ: `3 + reconsumeTimes`.
 const FIRST_LEVEL: usize = 3;
@@ -144,6 +145,14 @@ impl Service {
         self.again(of, &message, &marks::broken(message.properties, broke), broke as usize)
     }
 
+    /// A message cannot be evaluated or delivered because of its body: it is a dead letter.
+    pub(super) fn dead_letter(of: Subscriber<'_>, stored: &[u8], reason: &str) -> Result<Aside, Refused> {
+        let message = Message::decode(&mut &*stored)?;
+        warn!(topic = of.topic, group = of.group, reason, "a message is moved to the dead letters");
+        let properties = marks::buried(message.properties, &reason);
+        Aside::new(Place::Dead, of.group, &message, &properties, message.reconsume_times)
+    }
+
     fn again(
         &self,
         of: Subscriber<'_>,
@@ -152,7 +161,8 @@ impl Service {
         level: usize,
     ) -> Result<Aside, Refused> {
         let Subscriber { group, topic, class } = of;
-        let mut properties = marks::named(&marks::judged_in(properties, topic), class.map(ClassName::as_str));
+        let properties = marks::judged_in(properties, topic, message.physical_offset);
+        let mut properties = marks::named(&properties, class.map(ClassName::as_str));
         if self.queues.topic(&format!("{RETRY}{group}")).is_none() {
             // Each member gets all messages, and none again.
             let properties = marks::unmarked(&properties);
@@ -181,7 +191,8 @@ impl Service {
                 Place::Dead => (self.queues.create(&format!("{DEAD}{group}"), 1).await?, 0),
             };
             let queue = topic.queue(number).ok_or_else(|| Refused::no_topic(topic.name()))?;
-            storing.push(queue.append(messages));
+            let room = self.queues.room().take(messages.len(), messages.iter().map(Bytes::len).sum()).await;
+            storing.push(queue.append_in(Some(room), messages));
         }
         for stored in storing {
             stored.await?;
@@ -239,7 +250,7 @@ impl Peer {
         let header = SendBack::read(&frame.fields)?;
         check_group_name(&header.group)?;
         let service = &self.service;
-        let entry = self.located(header.offset).await?;
+        let (entry, _reservation) = self.located(header.offset).await?;
         let message = Message::decode(&mut &entry.bytes[..])?;
 
         let mut properties = properties::without(message.properties, properties::DELAY);
@@ -266,6 +277,10 @@ impl Peer {
         };
         let aside = Aside::new(place, &header.group, &message, &properties, times)?;
         service.set_aside(&header.group, vec![aside]).await?;
+        let topic = properties::get(&properties, properties::RETRY_TOPIC).unwrap_or(message.topic);
+        // The property is the producer's if it set one, and may be long.
+        let key = format!("{topic:.127}@{}", header.group);
+        service.traffic.count(Event::SendBack, key, 1, entry.bytes.len());
         Ok(Answer::done())
     }
 }

@@ -1,16 +1,19 @@
 //! Queues that one consumer of a group has for itself: orderly consumers ask for them every twenty seconds.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use weir_broker::queues::{MAX_GROUP_NAME, check_group_name, check_topic_name};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::body::{LockRequest, LockResponse, MessageQueue};
 use weir_wire::rocketmq::json::{from_body, to_body};
 
+use super::clients::MAX_CLIENT_ID;
 use super::connection::{Answer, Peer};
-use super::errors::Refused;
+use super::errors::{Fault, Refused};
 
 /// How long a queue stays locked without being asked for again. RocketMQ: `REBALANCE_LOCK_MAX_LIVE_TIME`.
 const LEASE: Duration = Duration::from_secs(60);
@@ -20,7 +23,9 @@ const MAX_LOCKS: usize = 1_000_000;
 
 /// By group and queue: who has it, and until when.
 #[derive(Default)]
-pub(super) struct Locks(Mutex<HashMap<(String, MessageQueue), (String, Instant)>>);
+pub(super) struct Locks(Mutex<HashMap<GroupQueue, (Arc<str>, Instant)>>);
+
+type GroupQueue = (Arc<str>, MessageQueue);
 
 impl Locks {
     /// The queues of those asked for that the client has now.
@@ -30,16 +35,17 @@ impl Locks {
             locks.retain(|_, (_, until)| *until > now);
         }
         let LockRequest { consumer_group, client_id, mq_set } = request;
+        let (group, client_id) = (Arc::<str>::from(consumer_group), Arc::<str>::from(client_id));
         let mut held = Vec::new();
         for queue in mq_set {
-            let key = (consumer_group.clone(), queue);
+            let key = (Arc::clone(&group), queue);
             let free = match locks.get(&key) {
                 Some((client, until)) => *client == client_id || *until <= now,
                 None => locks.len() < MAX_LOCKS,
             };
             if free {
                 held.push(key.1.clone());
-                locks.insert(key, (client_id.clone(), now + LEASE));
+                locks.insert(key, (Arc::clone(&client_id), now + LEASE));
             }
         }
         held
@@ -48,25 +54,39 @@ impl Locks {
     fn unlock(&self, request: LockRequest) {
         let mut locks = self.0.lock();
         let LockRequest { consumer_group, client_id, mq_set } = request;
+        let group = Arc::<str>::from(consumer_group);
         for queue in mq_set {
-            let key = (consumer_group.clone(), queue);
-            if locks.get(&key).is_some_and(|(client, _)| *client == client_id) {
+            let key = (Arc::clone(&group), queue);
+            if locks.get(&key).is_some_and(|(client, _)| **client == *client_id) {
                 locks.remove(&key);
             }
         }
     }
 }
 
+/// Reads a request. Its names are kept with each lock, so their lengths are limited.
+fn checked(frame: &Frame) -> Result<LockRequest, Refused> {
+    let request: LockRequest = from_body(&frame.body)?;
+    check_group_name(&request.consumer_group)?;
+    request.mq_set.iter().try_for_each(|queue| check_topic_name(&queue.topic))?;
+    let has_long_broker = request.mq_set.iter().any(|queue| queue.broker_name.len() > MAX_GROUP_NAME);
+    if has_long_broker || request.client_id.len() > MAX_CLIENT_ID {
+        let remark = format!("clientId may have {MAX_CLIENT_ID} bytes, and brokerName {MAX_GROUP_NAME}");
+        return Err(Refused::new(Fault::Request, remark));
+    }
+    Ok(request)
+}
+
 impl Peer {
     /// A consumer wants queues for itself.
     pub(super) fn lock(&self, frame: &Frame) -> Result<Answer, Refused> {
-        let locked = self.service.locks.lock(from_body(&frame.body)?, Instant::now());
+        let locked = self.service.locks.lock(checked(frame)?, Instant::now());
         Ok(Answer::body(to_body(&LockResponse { locked })))
     }
 
     /// A consumer gives queues back.
     pub(super) fn unlock(&self, frame: &Frame) -> Result<Answer, Refused> {
-        self.service.locks.unlock(from_body(&frame.body)?);
+        self.service.locks.unlock(checked(frame)?);
         Ok(Answer::done())
     }
 }

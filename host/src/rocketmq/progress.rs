@@ -6,18 +6,17 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 use weir_broker::queues::{Queue, Queues};
 use weir_wire::rocketmq::header::{
     GetConsumeStats, GetConsumerRunningInfo, Group, Header, ResetOffset, Topic,
 };
-use weir_wire::rocketmq::{Frame, Message, RequestCode};
+use weir_wire::rocketmq::{Frame, Language, Message, RequestCode};
 
 use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
-use super::offsets::{blocking, signed};
+use super::offsets::signed;
 
 /// Rows of a table whose keys are queues.
 struct Rows {
@@ -55,17 +54,6 @@ impl Peer {
         Rows { broker: self.service.config.broker_name.clone(), text: String::new() }
     }
 
-    /// How many queues a topic has, as tools of 5.x ask before anything else (351).
-    pub(super) fn topic_config(&self, frame: &Frame) -> Result<Answer, Refused> {
-        let Topic { topic } = Topic::read(&frame.fields)?;
-        let queues = self.service.queues.topic(&topic).ok_or_else(|| Refused::no_topic(&topic))?.len();
-        let config = json!({
-            "topicName": topic, "readQueueNums": queues, "writeQueueNums": queues, "perm": 6,
-            "topicFilterType": "SINGLE_TAG", "topicSysFlag": 0, "order": false,
-        });
-        Ok(Answer::body(config.to_string().into_bytes()))
-    }
-
     /// The ends of a topic's queues (202).
     pub(super) async fn topic_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Topic { topic } = Topic::read(&frame.fields)?;
@@ -83,23 +71,24 @@ impl Peer {
             }
             Ok(rows.body(""))
         };
-        blocking(fill).await.map(Answer::body)
+        self.read_store(fill).await.map(Answer::body)
     }
 
     /// How far a group has come (208). Without a topic, all are looked through that there are.
     pub(super) async fn consume_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
-        let GetConsumeStats { consumer_group: group, topic } = GetConsumeStats::read(&frame.fields)?;
+        let GetConsumeStats { consumer_group: group, topic, topic_list } =
+            GetConsumeStats::read(&frame.fields)?;
         let (all, mut rows) = (Arc::clone(&self.service.queues), self.rows());
+        let mut topics = all.topics_of(&group);
+        if let Some(named) = [topic_list, topic].into_iter().flatten().find(|named| !named.is_empty()) {
+            let named: BTreeSet<&str> = named.split(';').collect();
+            topics.retain(|topic| named.contains(topic.as_str()));
+        }
+        let rate = topics.iter().fold(0.0, |rate, topic| rate + self.service.traffic.get_rate(topic, &group));
         let fill = move || {
-            let topics =
-                topic.filter(|topic| !topic.is_empty()).map_or_else(|| all.names(), |topic| vec![topic]);
             for topic in topics {
-                let queues = queues_of(&all, &topic);
                 // Of a queue that it has not come to it has all before it, if it has come to another.
-                if !queues.iter().any(|(_, queue)| all.offset(&group, queue).is_some()) {
-                    continue;
-                }
-                for (number, queue) in queues {
+                for (number, queue) in queues_of(&all, &topic) {
                     let reached = all.offset(&group, &queue).unwrap_or(0).max(queue.begin());
                     let row = json!({
                         "brokerOffset": signed(queue.end()), "consumerOffset": signed(reached),
@@ -108,9 +97,9 @@ impl Peer {
                     rows.put(&topic, number, &row);
                 }
             }
-            Ok(rows.body("\"consumeTps\":0.0,"))
+            Ok(rows.body(&format!("\"consumeTps\":{rate:.2},")))
         };
-        blocking(fill).await.map(Answer::body)
+        self.read_store(fill).await.map(Answer::body)
     }
 
     /// The groups that have come to any offset of a topic, or subscribe to it (300).
@@ -130,58 +119,83 @@ impl Peer {
         let Some((members, said)) = self.service.groups.connections(&group) else {
             return Err(not_online(&group));
         };
-        let connections = members.iter().map(|(client, peer)| {
-            json!({
-                "clientId": client, "clientAddr": peer.remote.to_string(), "language": peer.language.lock().name(),
-                "version": peer.version.load(Ordering::Relaxed),
-            })
-        });
+        let connections = members.iter().map(|(client, peer)| peer.describe(client));
         let topics = said.subscription_data_set.iter().map(|data| (data.topic.clone(), json!(data)));
         let told = json!({
             "connectionSet": connections.collect::<Vec<_>>(),
             "subscriptionTable": topics.collect::<serde_json::Map<_, _>>(),
-            "consumeType": "CONSUME_PASSIVELY", "messageModel": said.message_model,
+            "consumeType": said.consume_type, "messageModel": said.message_model,
             "consumeFromWhere": said.consume_from_where,
         });
         Ok(Answer::body(told.to_string().into_bytes()))
     }
 
-    /// A group is to go on from a time (222): its members are told the offsets. Of one without members the tools set them
-    /// themselves, once they have heard so.
+    /// A group is to go on from a time, or from an offset of one queue (222): its members are told the offsets. Of one without
+    /// members the tools set those of a time themselves, once they have heard so.
     pub(super) async fn reset_offsets(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = ResetOffset::read(&frame.fields)?;
-        let Some((members, _)) = self.service.groups.connections(&header.group) else {
-            return Err(not_online(&header.group));
-        };
-        let queues = queues_of(&self.service.queues, &header.topic);
-        if queues.is_empty() {
-            return Err(Refused::no_topic(&header.topic));
+        let ResetOffset { topic, group, timestamp, is_force, queue_id, offset } = header.clone();
+        let (queue_id, offset) =
+            (queue_id.and_then(|id| usize::try_from(id).ok()), offset.filter(|at| *at != -1));
+        let members = self.service.groups.connections(&group).map(|(members, _)| members);
+        if members.is_none() && offset.is_none() {
+            return Err(not_online(&group));
         }
-        let (all, mut rows) = (Arc::clone(&self.service.queues), self.rows());
-        let ResetOffset { topic, group, timestamp, is_force } = header.clone();
-        let find = move || {
-            for (number, queue) in queues {
-                let is_before = |stored: &bytes::Bytes| {
+        let mut queues = queues_of(&self.service.queues, &topic);
+        if queues.is_empty() {
+            return Err(Refused::no_topic(&topic));
+        }
+        queues.retain(|(number, _)| queue_id.is_none_or(|id| id == *number));
+        let refuse = |remark| Err(Refused::new(Fault::Request, remark));
+        let offsets = match (queue_id, offset, &queues[..]) {
+            (Some(id), _, []) => return refuse(format!("topic {topic} has no queue {id}")),
+            (Some(id), Some(offset), [(_, queue), ..]) => {
+                let (begin, end) = (signed(queue.begin()), signed(queue.end()));
+                if !(begin..=end).contains(&offset) {
+                    return refuse(format!("offset is {offset}, expected {begin} to {end}"));
+                }
+                self.store_offset(&group, &topic, queue, offset)?;
+                vec![(id, offset)]
+            }
+            (None, Some(offset), _) => return refuse(format!("offset is {offset}, which needs a queueId")),
+            (_, None, _) => {
+                let all = Arc::clone(&self.service.queues);
+                let is_before = move |stored: &bytes::Bytes| {
                     timestamp < 0
                         || Message::store_timestamp_of(stored).is_some_and(|stored| stored < timestamp)
                 };
-                let (wanted, reached) = (queue.find(is_before)?, all.offset(&group, &queue));
-                let offset = reached.filter(|_| !is_force).map_or(wanted, |reached| wanted.min(reached));
-                rows.put(&topic, number, &json!(signed(offset)));
+                let find = move |(number, queue): (usize, Arc<Queue>)| {
+                    let (wanted, reached) = (queue.find(is_before)?, all.offset(&group, &queue));
+                    let offset = reached.filter(|_| !is_force).map_or(wanted, |reached| wanted.min(reached));
+                    Ok((number, signed(offset)))
+                };
+                self.read_store(move || queues.into_iter().map(find).collect()).await?
             }
-            Ok(rows.body(""))
         };
-        let body = blocking(find).await?;
-        for member in members.values() {
-            member.tell_with(RequestCode::ResetConsumerClientOffset, &header, body.clone().into());
+        for member in members.unwrap_or_default().values() {
+            let body = self.offset_table(&topic, &offsets, *member.language.lock());
+            member.tell_with(RequestCode::ResetConsumerClientOffset, &header, body.into());
         }
-        Ok(Answer::body(body))
+        Ok(Answer::body(self.offset_table(&topic, &offsets, Language::Java)))
+    }
+
+    /// Offsets by queue. The C++ client cannot parse objects as keys, and expects a list.
+    fn offset_table(&self, topic: &str, offsets: &[(usize, i64)], language: Language) -> Vec<u8> {
+        let mut rows = self.rows();
+        if language == Language::Cpp {
+            let row = |(queue, offset): &(usize, i64)| json!({ "brokerName": rows.broker, "queueId": queue, "topic": topic, "offset": offset });
+            return json!({ "offsetTable": offsets.iter().map(row).collect::<Vec<_>>() })
+                .to_string()
+                .into_bytes();
+        }
+        offsets.iter().for_each(|(queue, offset)| rows.put(topic, *queue, &json!(offset)));
+        rows.body("")
     }
 
     /// What a consumer is at, as it says itself (307).
     pub(super) async fn running_info(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = GetConsumerRunningInfo::read(&frame.fields)?;
-        let GetConsumerRunningInfo { consumer_group: group, client_id: client } = &header;
+        let GetConsumerRunningInfo { consumer_group: group, client_id: client, .. } = &header;
         let refuse = |what| Refused::new(Fault::Request, format!("The Consumer <{group}> <{client}> {what}"));
         let members = self.service.groups.connections(group);
         let member = members.and_then(|(members, _)| members.get(client).cloned());
@@ -192,18 +206,6 @@ impl Peer {
             None => Err(refuse("does not answer".to_owned())),
         }
     }
-}
-
-/// What the tools show of a broker (28). What they would show of its queues of requests is 0: there are none.
-pub(super) fn runtime_info() -> Answer {
-    let mut table =
-        json!({ "brokerVersionDesc": concat!("weir ", env!("CARGO_PKG_VERSION")), "brokerActive": "true" });
-    for of in ["sendThreadPoolQueue", "pullThreadPoolQueue", "ackThreadPoolQueue"] {
-        table[format!("{of}Size")] = "0".into();
-        table[format!("{of}HeadWaitTimeMills")] = "0".into();
-    }
-    table["pageCacheLockTimeMills"] = "0".into();
-    Answer::body(json!({ "table": table }).to_string().into_bytes())
 }
 
 fn not_online(group: &str) -> Refused {

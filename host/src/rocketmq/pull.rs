@@ -5,28 +5,30 @@
 //! the end it waits, if it may; what comes meanwhile and is not wanted ends that a few seconds later, however much it
 //! is. It waits, too, as long as nothing judges for a group whose consumers have a class filter.
 
+mod collect;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
-use weir_broker::queues::{Queue, QueueEntry, check_topic_name};
+use weir_broker::queues::{Queue, QueueEntry, check_group_name, check_topic_name};
 use weir_broker::{BrokerError, Search};
 use weir_filter::Paused;
 use weir_filter::groups::Unfiltered;
 use weir_gateway::Counted;
-use weir_wire::rocketmq::compression::for_old_clients;
+use weir_gateway::rocketmq::judging::Fate;
 use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
-use weir_wire::rocketmq::{Fields, Message, ResponseCode};
+use weir_wire::rocketmq::{Fields, ResponseCode};
 
+pub(super) use self::collect::Looked;
 use super::classes::pause_of;
-use super::connection::{Answer, Peer};
+use super::connection::{Answer, Peer, Permits};
 use super::errors::{Fault, Refused};
 use super::groups::Subscription;
 use super::later::DEAD;
 use super::offsets::{blocking, signed};
 use super::selection::{Selection, Wanted};
+use super::traffic::Event;
 
 /// The most messages that one pull gets.
 const MAX_MESSAGES: usize = 1_024;
@@ -62,43 +64,12 @@ pub(super) struct Pull {
     from: u64,
     /// At least 1.
     pub(super) max: usize,
-    /// How its client gets messages.
-    pub(super) reads: Reads,
+    /// The size limit of the response, except for its first message.
+    max_bytes: usize,
     /// As its frame says it.
     pub(super) version: i32,
     /// Until when it may wait.
     until: Option<Instant>,
-}
-
-/// What a client can read of messages.
-#[derive(Clone, Copy)]
-pub(super) struct Reads {
-    /// It knows zlib alone.
-    is_old: bool,
-    /// How many bytes a message that is unpacked for it may have.
-    limit: usize,
-}
-
-impl Reads {
-    /// The version that brought other codecs: 5.0.0.
-    const CODECS: i32 = 413;
-
-    /// A stored message as the client can read it.
-    pub(super) fn fitted(self, entry: QueueEntry) -> QueueEntry {
-        let other = if self.is_old { for_old_clients(&entry.bytes, self.limit) } else { None };
-        QueueEntry { bytes: other.unwrap_or(entry.bytes), ..entry }
-    }
-}
-
-/// What a look at a queue found.
-pub(super) struct Looked {
-    /// The messages that are wanted, as they are sent.
-    body: BytesMut,
-    pub(super) messages: usize,
-    /// The offset behind the last one that was looked at.
-    pub(super) next: u64,
-    /// Set if there may be more that nobody can judge now.
-    pub(super) held_up: Option<HeldUp>,
 }
 
 /// Why messages cannot be judged.
@@ -109,22 +80,6 @@ pub(super) enum HeldUp {
     Paused(Paused),
 }
 
-impl Looked {
-    pub(super) fn from(next: u64) -> Self {
-        Self { body: BytesMut::new(), messages: 0, next, held_up: None }
-    }
-
-    /// Takes a message that is wanted; false if it does not fit any more.
-    pub(super) fn take(&mut self, queue: &Queue, entry: &QueueEntry) -> bool {
-        if self.messages > 0 && self.body.len() + entry.bytes.len() > MAX_BYTES {
-            return false;
-        }
-        put(queue, entry.offset, &entry.bytes, &mut self.body);
-        self.messages += 1;
-        true
-    }
-}
-
 impl Peer {
     /// Answers a pull, with its header's fields and its sender's version. It may wait for long: so it keeps nothing else
     /// of its request.
@@ -132,24 +87,22 @@ impl Peer {
         self: &Arc<Self>,
         fields: Fields,
         version: i32,
-        working: OwnedSemaphorePermit,
+        permits: &mut Permits,
     ) -> Result<Answer, Refused> {
         let header = PullMessage::read(&fields)?;
         drop(fields);
-        let mut working = Some(working);
         if self.is_behind(&header)
-            && let Some(permit) = working.take()
+            && let Some(permit) = permits.working.take()
         {
             // The answer may come behind requests that wait for a permit.
-            let permits = Arc::clone(permit.semaphore());
+            let working = Arc::clone(permit.semaphore());
             drop(permit);
             self.ask_subscriptions(&header).await;
-            working = permits.acquire_owned().await.ok();
+            permits.working = working.acquire_owned().await.ok();
         }
         let weight = self.weight(header.subscription.as_ref().map_or(0, String::len));
-        let reads = Reads { is_old: version < Reads::CODECS, limit: self.service.largest_unpacked() };
-        let pull = match self.check(header, reads)? {
-            Ok(pull) => Pull { version, ..pull },
+        let pull = match self.check(header, version)? {
+            Ok(pull) => pull,
             Err(answer) => return Ok(answer),
         };
         let (service, queue) = (&self.service, &pull.queue);
@@ -164,18 +117,17 @@ impl Peer {
                 return Err(Refused::no_topic(&pull.topic));
             }
             let looked = match &pull.wanted {
-                Wanted::Expression(selection) => {
-                    let (queue, selection) = (Arc::clone(queue), selection.clone());
-                    let (max, reads) = (pull.max, pull.reads);
-                    blocking(move || scan(&queue, &selection, reads, at, max)).await?
-                }
+                Wanted::Expression(selection) => self.select(&pull, selection, at).await?,
                 Wanted::Class(named) => self.look(&pull, named.as_ref(), at).await?,
             };
             at = looked.next;
             if looked.messages > 0 {
                 service.metrics.delivered_messages.inc_by(looked.messages as u64);
                 service.metrics.delivered_bytes.inc_by(looked.body.len() as u64);
-                return Ok(answer(queue, ResponseCode::Success, "FOUND", at, looked.body.freeze()));
+                let key = format!("{}@{}", pull.topic, pull.group);
+                service.traffic.count(Event::Get, key, looked.messages, looked.body.len());
+                let (body, reservation) = (looked.body.freeze(), looked.reservation);
+                return Ok(Answer { body, reservation, ..answer(queue, ResponseCode::Success, "FOUND", at) });
             }
             if at > pull.from && !passed_over {
                 passed_over = true;
@@ -199,13 +151,14 @@ impl Peer {
             if waiting.is_none() {
                 match Arc::clone(&self.waiting).try_acquire_many_owned(weight) {
                     Ok(permit) => {
-                        waiting = Some((permit, Counted::new(&service.metrics.rocketmq_waiting_pulls)));
+                        permits.waiting = Some(permit);
+                        waiting = Some(Counted::new(&service.metrics.rocketmq_waiting_pulls));
                     }
                     // As many wait as may: this one comes again.
                     Err(_) => return Ok(nothing(queue, at, passed_over)),
                 }
             }
-            drop(working.take());
+            (permits.working, permits.frame) = (None, None);
             let unfiltered = matches!(looked.held_up, Some(HeldUp::Unfiltered(_)));
             let _counted = unfiltered.then(|| Counted::new(&service.metrics.rocketmq_unfiltered_pulls));
             let again = looked.held_up.as_ref().and_then(pause_of).map(|pause| Instant::now() + pause);
@@ -216,6 +169,23 @@ impl Peer {
                 () = self.closed.cancelled() => return Ok(nothing(queue, at, passed_over)),
             }
         }
+    }
+
+    /// Collects the messages that an expression selects, from an offset on.
+    async fn select(&self, pull: &Pull, selection: &Selection, from: u64) -> Result<Looked, Refused> {
+        let mut looked = Looked::from(from);
+        if from >= pull.queue.end() {
+            return Ok(looked);
+        }
+        let reservation = self.reserve_read().await?;
+        let (queue, selection) = (Arc::clone(&pull.queue), selection.clone());
+        let (max, max_bytes) = (pull.max, pull.max_bytes);
+        let (entries, next) = blocking(move || scan(&queue, &selection, from, max, max_bytes)).await?;
+        let fates = vec![Fate::Wanted; entries.len()];
+        if !self.collect(pull, None, &mut looked, entries, fates, reservation).await? {
+            looked.next = next;
+        }
+        Ok(looked)
     }
 
     /// Whether a pull knows a newer version of its group's subscription than heartbeats have told.
@@ -232,7 +202,7 @@ impl Peer {
     }
 
     /// Checks a pull. The inner error is an answer that is known already: an offset outside of the queue.
-    fn check(&self, header: PullMessage, reads: Reads) -> Result<Result<Pull, Answer>, Refused> {
+    fn check(&self, header: PullMessage, version: i32) -> Result<Result<Pull, Answer>, Refused> {
         let service = &self.service;
         let refuse = |remark: String| Err(Refused::new(Fault::Request, remark));
         let topic = service.queues.topic(&header.topic).ok_or_else(|| Refused::no_topic(&header.topic))?;
@@ -250,15 +220,13 @@ impl Peer {
         let Some(max) = max else {
             return refuse(format!("maxMsgNums is {}, expected at least 1", header.max_msg_nums));
         };
+        check_group_name(&header.consumer_group)?;
         let wanted = self.wanted(&header)?;
-        if header.has(PullMessage::COMMIT_OFFSET)
-            && let Ok(offset) = u64::try_from(header.commit_offset)
-        {
-            service.queues.commit(&header.consumer_group, queue, offset)?;
+        if header.has(PullMessage::COMMIT_OFFSET) {
+            self.store_offset(&header.consumer_group, &header.topic, queue, header.commit_offset)?;
         }
         let (begin, end) = (queue.begin(), queue.end());
-        let moved =
-            |remark, next| Ok(Err(answer(queue, ResponseCode::PullOffsetMoved, remark, next, Bytes::new())));
+        let moved = |remark, next| Ok(Err(answer(queue, ResponseCode::PullOffsetMoved, remark, next)));
         let from = match u64::try_from(header.queue_offset) {
             Ok(from) if from > end => {
                 return moved("OFFSET_OVERFLOW_BADLY", if queue.is_whole() { begin } else { end });
@@ -272,8 +240,9 @@ impl Peer {
         let suspend = Duration::from_millis(suspend).min(MAX_SUSPEND);
         let until = header.has(PullMessage::SUSPEND).then(|| Instant::now() + suspend);
         let (queue, max) = (Arc::clone(queue), max.min(MAX_MESSAGES));
+        let max_bytes = header.max_bytes(MAX_BYTES);
         let PullMessage { topic, consumer_group: group, .. } = header;
-        Ok(Ok(Pull { queue, topic, group, wanted, from, max, reads, version: 0, until }))
+        Ok(Ok(Pull { queue, topic, group, wanted, from, max, max_bytes, version, until }))
     }
 
     /// What is wanted: the expression that comes along, or what the group's heartbeats say.
@@ -294,51 +263,41 @@ impl Peer {
     }
 }
 
-/// Looks at messages from an offset on. Blocks on the disk.
-pub(super) fn scan(
+/// Looks at messages from an offset on. Returns the selected ones, and the offset after the last one that it looked at. Blocks
+/// on the disk.
+fn scan(
     queue: &Queue,
     selection: &Selection,
-    reads: Reads,
     from: u64,
     max: usize,
-) -> Result<Looked, BrokerError> {
-    let mut looked = Looked::from(from);
+    max_bytes: usize,
+) -> Result<(Vec<QueueEntry>, u64), BrokerError> {
+    let (mut selected, mut bytes, mut at) = (Vec::new(), 0, from);
     let start = Instant::now();
-    while looked.next - from < MAX_SCANNED && start.elapsed() < MAX_LOOKING {
+    while at - from < MAX_SCANNED && start.elapsed() < MAX_LOOKING {
         let search = Search {
-            max_entries: max - looked.messages,
+            max_entries: max - selected.len(),
             max_bytes: MAX_BYTES,
             max_looked: CHUNK,
             required: selection.required().as_bytes(),
             wanted: &|stored| selection.wants(stored),
         };
-        let (entries, next) = match queue.search(looked.next, search) {
+        let (entries, next) = match queue.search(at, search) {
             // What came before it is good. The next pull begins with it, and tells.
-            Err(_) if looked.next > from => break,
+            Err(_) if at > from => break,
             found => found?,
         };
-        if next <= looked.next {
+        if next <= at {
             break;
         }
-        for entry in entries {
-            looked.next = entry.offset;
-            if !looked.take(queue, &reads.fitted(entry)) {
-                return Ok(looked);
-            }
-        }
-        looked.next = next;
-        if looked.messages == max {
+        bytes += entries.iter().map(|entry| entry.bytes.len()).sum::<usize>();
+        selected.extend(entries);
+        at = next;
+        if selected.len() == max || bytes > max_bytes {
             break;
         }
     }
-    Ok(looked)
-}
-
-/// A stored message as it is sent: with its offsets, which were not known when it was stored.
-fn put(queue: &Queue, offset: u64, stored: &[u8], body: &mut BytesMut) {
-    let start = body.len();
-    body.put_slice(stored);
-    Message::place(&mut body[start..], signed(offset), queue.locator(offset));
+    Ok((selected, at))
 }
 
 fn nothing(queue: &Queue, next: u64, passed_over: bool) -> Answer {
@@ -346,15 +305,15 @@ fn nothing(queue: &Queue, next: u64, passed_over: bool) -> Answer {
         true => (ResponseCode::PullRetryImmediately, "NO_MATCHED_MESSAGE"),
         false => (ResponseCode::PullNotFound, "OFFSET_OVERFLOW_ONE"),
     };
-    answer(queue, code, remark, next, Bytes::new())
+    answer(queue, code, remark, next)
 }
 
-fn answer(queue: &Queue, code: ResponseCode, remark: &str, next: u64, body: Bytes) -> Answer {
+fn answer(queue: &Queue, code: ResponseCode, remark: &str, next: u64) -> Answer {
     let header = PullResult {
         suggest_which_broker_id: 0,
         next_begin_offset: signed(next),
         min_offset: signed(queue.begin()),
         max_offset: signed(queue.end()),
     };
-    Answer { code, remark: Some(remark.to_owned()), fields: header.write(), body }
+    Answer { code, remark: Some(remark.to_owned()), fields: header.write(), ..Answer::done() }
 }

@@ -3,7 +3,7 @@
 use weir_gateway::rocketmq::marks::RETRY;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, Keys, QueueData, RouteData, TopicList};
-use weir_wire::rocketmq::header::{CreateTopic, Header, RouteRequest, Topic};
+use weir_wire::rocketmq::header::{CreateTopic, Header, RouteRequest};
 use weir_wire::rocketmq::json::to_body;
 
 use super::connection::{Answer, Peer};
@@ -14,10 +14,21 @@ use super::later;
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";
 
 /// A topic may be read and written.
-const READ_WRITE: i32 = 6;
+pub(super) const READ_WRITE: i32 = 6;
 
 /// The same, and be a model for others.
 const READ_WRITE_INHERIT: i32 = 7;
+
+/// The topic attributes that are true of every topic.
+const ATTRIBUTES: [&str; 7] = [
+    "+message.type=UNSPECIFIED",
+    "+message.type=NORMAL",
+    "+message.type=FIFO",
+    "+message.type=DELAY",
+    "+message.type=MIXED",
+    "+queue.type=SimpleCQ",
+    "+cleanup.policy=DELETE",
+];
 
 impl Peer {
     /// Which broker has a topic's queues: this one, or none.
@@ -83,37 +94,16 @@ impl Peer {
     pub(super) async fn create_topic(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = CreateTopic::read(&frame.fields)?;
         check_not_reserved(&header.topic)?;
-        if ![READ_WRITE, READ_WRITE_INHERIT].contains(&header.perm) {
-            let remark =
-                format!("perm is {}, expected {READ_WRITE}: topics are read and written", header.perm);
+        check_settings(&header).map_err(|remark| Refused::new(Fault::Request, remark))?;
+        let queues = u32::try_from(header.write_queue_nums).unwrap_or(0);
+        let there = self.service.queues.create(&header.topic, queues).await?.len();
+        if there > queues as usize {
+            let remark = format!(
+                "the topic {} has {there} queues and cannot be reduced to {queues}: their messages would be lost",
+                header.topic
+            );
             return Err(Refused::new(Fault::Request, remark));
         }
-        let queues = header.read_queue_nums.max(header.write_queue_nums);
-        let queues = u32::try_from(queues).unwrap_or(0);
-        // An application that starts asks for its topic each time, and may find a larger one.
-        if let Some(there) = self.service.queues.topic(&header.topic).map(|topic| topic.len())
-            && there > queues as usize
-        {
-            tracing::warn!(topic = header.topic, queues = there, asked = queues, "no queue is taken away");
-        }
-        self.service.queues.create(&header.topic, queues).await?;
-        Ok(Answer::done())
-    }
-
-    /// Deletes a topic with its messages. Whoever may connect may do it: so only where nobody else can.
-    pub(super) async fn delete_topic(&self, frame: &Frame) -> Result<Answer, Refused> {
-        let header = Topic::read(&frame.fields)?;
-        if !self.remote.ip().is_loopback() {
-            let remark =
-                "topics are deleted from the broker's own machine only: this request carries no token";
-            return Err(Refused::new(Fault::Forbidden, remark));
-        }
-        if header.topic == later::TOPIC {
-            let remark = format!("{} holds what waits for its time, of all topics", header.topic);
-            return Err(Refused::new(Fault::Forbidden, remark));
-        }
-        self.service.queues.delete(&header.topic).await?;
-        tracing::info!(topic = header.topic, by = %self.remote, "topic deleted");
         Ok(Answer::done())
     }
 
@@ -133,9 +123,35 @@ impl Peer {
     }
 }
 
-/// The name of the model is nobody's.
+/// Refuses the settings that no topic can have here.
+fn check_settings(header: &CreateTopic) -> Result<(), String> {
+    let CreateTopic { perm, read_queue_nums: read, write_queue_nums: write, .. } = *header;
+    if perm != READ_WRITE {
+        return Err(format!("perm is {perm}, expected {READ_WRITE}: topics are read and written"));
+    }
+    if read != write {
+        return Err(format!("readQueueNums is {read} and writeQueueNums is {write}; they must be equal"));
+    }
+    if let Some(kind) = header.topic_filter_type.as_deref().filter(|kind| !["", "SINGLE_TAG"].contains(kind))
+    {
+        return Err(format!("topicFilterType is {kind}, expected SINGLE_TAG"));
+    }
+    if let Some(flag) = header.topic_sys_flag.filter(|flag| *flag != 0) {
+        return Err(format!("topicSysFlag is {flag}, expected 0: unit topics are not supported"));
+    }
+    if header.order == Some(true) {
+        return Err("order is true, expected false; every queue keeps its order without it".to_owned());
+    }
+    let mut attributes = header.attributes.as_deref().unwrap_or_default().split(',');
+    match attributes.find(|attribute| !attribute.is_empty() && !ATTRIBUTES.contains(attribute)) {
+        Some(attribute) => Err(format!("attributes has {attribute}, which is not supported")),
+        None => Ok(()),
+    }
+}
+
+/// Refuses the topics that the broker uses itself.
 pub(super) fn check_not_reserved(topic: &str) -> Result<(), Refused> {
-    if topic == DEFAULT_TOPIC {
+    if [DEFAULT_TOPIC, later::TOPIC].contains(&topic) {
         let remark = format!("the topic[{topic}] is conflict with system reserved words.");
         return Err(Refused::new(Fault::Request, remark));
     }

@@ -116,6 +116,11 @@ impl Selection {
         }
     }
 
+    /// Whether it is an SQL92 expression, and not one of tags.
+    pub(super) fn is_sql92(&self) -> bool {
+        matches!(&*self.expression, Expression::Sql92(_))
+    }
+
     /// Whether all messages are wanted: then none has to be looked at.
     pub(super) fn is_all(&self) -> bool {
         matches!(&*self.expression, Expression::Tags(tags) if tags.is_all())

@@ -1,55 +1,97 @@
 //! Messages that are sent: one, or a batch, into one queue.
 
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueTopic};
-use weir_gateway::rocketmq::marks::RETRY;
+use weir_gateway::rocketmq::marks::{self, GATEWAY_RETRY_TOPIC, RETRY};
+use weir_wire::rocketmq::batch::Record;
 use weir_wire::rocketmq::header::{SendMessage, SendResult};
-use weir_wire::rocketmq::message::sys_flag;
-use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, properties};
+use weir_wire::rocketmq::message::{MessageError, sys_flag};
+use weir_wire::rocketmq::properties::MAX_PROPERTIES;
+use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, compression, properties};
 
 use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
-use super::later::{DEAD, encoded, now, timed};
+use super::later::{DEAD, MAX_RECONSUME_TIMES, encoded, now, timed};
 use super::offsets::signed;
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
+use super::traffic::Event;
 
-/// The most messages of one batch: their ids, 33 bytes each, go back in a header.
-const MAX_BATCH: usize = 4_096;
+/// The most messages of one batch: as many as the store queues at once. A stock client's message takes over 70 bytes, so its
+/// batches reach `limits.max-message-size` first.
+const MAX_BATCH: usize = 120_000;
+
+/// The broker's region. RocketMQ: the default of `regionId`.
+const REGION: &str = "DefaultRegion";
+
+/// The properties that the broker adds to each message.
+const TRACE_PROPERTIES: [(&str, &str); 2] = [(properties::REGION, REGION), (properties::TRACE_ON, "true")];
+
+/// At most this many bytes are added to a message by [`TRACE_PROPERTIES`].
+const TRACE_BYTES: usize = 40;
+
+/// The flags that a producer may set.
+const SENDER_FLAGS: i32 = sys_flag::COMPRESSED
+    | sys_flag::COMPRESSION_TYPE
+    | sys_flag::MULTI_TAGS
+    | sys_flag::BORN_HOST_V6
+    | sys_flag::STORE_HOST_V6;
 
 /// What a request that sends is answered with, once it is durable.
 type Sending = Pin<Box<dyn Future<Output = Result<Answer, Refused>> + Send>>;
-
-/// What was found out before anything is stored.
-struct Checked {
-    topic: Arc<QueueTopic>,
-    queue_id: usize,
-    /// The queue that its sender is told: the one that it is for, also while it waits in another.
-    told: usize,
-    entries: Vec<Bytes>,
-    bytes: usize,
-}
 
 impl Peer {
     /// Puts what is sent into its queue; the future is its answer, once it is durable.
     pub(super) async fn send(self: &Arc<Self>, code: RequestCode, frame: &Frame) -> Result<Sending, Refused> {
         let mut header = SendMessage::of(code, &frame.fields)?;
-        self.give_up(&mut header).await?;
-        let Checked { topic, queue_id, told, entries, bytes } = self.checked(&header, frame).await?;
-        let held = self.publish(bytes).await.map_err(|closed| Refused::internal(&closed))?;
-        let queue = topic.queue(queue_id).ok_or_else(|| Refused::no_topic(topic.name()))?;
-        let n = entries.len();
-        let room = self.service.queues.room().take(n, bytes).await;
+        // Checked before a topic is made for it.
+        self.check_message(&header, &frame.body).await?;
+        let text = header.properties.take().unwrap_or_default();
+        if header.batch == Some(true) && (delay_level(&text)? > 0 || timed::is_timed(&text)) {
+            return Err(Refused::new(Fault::Message, "a batch cannot be delayed"));
+        }
+        let (text, level) = if self.give_up(&mut header).await? {
+            // The delay was meant for a retry.
+            (properties::without(&text, properties::DELAY), 0)
+        } else {
+            match delay_level(&text)? {
+                0 => timed::begin(&text, self.service.later.levels(), now())?,
+                level => (properties::without(&text, timed::DUE), level),
+            }
+        };
+        let records = || records(&header, &text, &frame.body);
+        let (n, content) = measure(&header, records())?;
+
+        let topic = self.topic_for(&header).await?;
+        let queue_id = queue_for(&header, &topic, frame.opaque)?;
+        // As it is, a delayed message waits in another topic for its time.
+        let (topic, stored_in) = if level > 0 { self.service.level(level).await? } else { (topic, queue_id) };
+        let queue = Arc::clone(topic.queue(stored_in).ok_or_else(|| Refused::no_topic(topic.name()))?);
+
+        // A batch of small messages grows severalfold, so its memory is reserved before it is encoded.
+        let template = self.template(&header, queue_id);
+        let size = content + n * (template.encoded_len() + TRACE_BYTES);
+        let held = self.publish(size).await.map_err(|closed| Refused::internal(&closed))?;
+        let room = self.service.queues.room().take(n, size).await;
+        let entries = records().map(|record| {
+            let Record { flag, body, properties } = record?;
+            let properties = &stored_properties(properties, &header.topic);
+            encoded(&Message { flag, body, properties, ..template })
+        });
+        let entries = entries.collect::<Result<Vec<Bytes>, Refused>>()?;
+        let bytes = entries.iter().map(Bytes::len).sum();
         let appending = queue.append_in(Some(room), entries);
-        let (peer, queue) = (Arc::clone(self), Arc::clone(queue));
+        let (peer, topic) = (Arc::clone(self), header.topic.clone());
         Ok(Box::pin(async move {
-            let first = appending.await;
+            let first = appending.await?;
             drop(held);
-            peer.sent(&queue, told, first?, n, bytes)
+            peer.service.traffic.count(Event::Put, topic, n, bytes);
+            peer.sent(&queue, queue_id, first, n, bytes)
         }))
     }
 
@@ -73,67 +115,59 @@ impl Peer {
             msg_id,
             queue_id: i32::try_from(queue_id).unwrap_or(i32::MAX),
             queue_offset: signed(first),
-            region: "DefaultRegion".to_owned(),
+            region: REGION.to_owned(),
             trace_on: true,
         }))
     }
 
     /// A consumer that cannot give a message back sends it to its retry topic itself: after so many times it is a
-    /// dead letter.
-    async fn give_up(&self, header: &mut SendMessage) -> Result<(), Refused> {
-        let times = header.reconsume_times.unwrap_or(0);
-        let is_given_up = header.max_reconsume_times.is_some_and(|most| times >= most);
-        if let Some(group) = header.topic.strip_prefix(RETRY).filter(|_| is_given_up) {
-            header.topic = format!("{DEAD}{group}");
-            header.queue_id = 0;
-            self.service.queues.create(&header.topic, 1).await?;
-        }
-        Ok(())
+    /// dead letter. Returns whether it is.
+    async fn give_up(&self, header: &mut SendMessage) -> Result<bool, Refused> {
+        let most = header.max_reconsume_times.unwrap_or(MAX_RECONSUME_TIMES);
+        let is_given_up = header.reconsume_times.unwrap_or(0) >= most;
+        let Some(group) = header.topic.strip_prefix(RETRY).filter(|_| is_given_up) else { return Ok(false) };
+        header.topic = format!("{DEAD}{group}");
+        header.queue_id = 0;
+        self.service.queues.create(&header.topic, 1).await?;
+        Ok(true)
     }
 
-    async fn checked(&self, header: &SendMessage, frame: &Frame) -> Result<Checked, Refused> {
+    /// Refuses a request that is not supported, or that consumers could not decode.
+    async fn check_message(&self, header: &SendMessage, body: &Bytes) -> Result<(), Refused> {
         check_not_reserved(&header.topic)?;
-        if header.sys_flag & sys_flag::TRANSACTION != 0 {
-            let remark = "messages of transactions are not served";
-            return Err(Refused::new(Fault::NotServed, remark));
+        let (flags, text) = (header.sys_flag, header.properties.as_deref().unwrap_or_default());
+        // Clients before 4.6.1 leave the property on a message that they send to their retry topic.
+        let is_half = is_half_message(text) && header.reconsume_times.unwrap_or(0) == 0;
+        if flags & sys_flag::TRANSACTION != 0 || is_half {
+            return Err(Refused::new(Fault::NotServed, "messages of transactions are not served"));
         }
-        // Checked before a topic is made for it.
-        let largest = self.service.limits.max_message_size.bytes();
-        if frame.body.len() > largest {
-            return Err(BrokerError::TooLarge { size: frame.body.len(), max: largest }.into());
-        }
-        let text = header.properties.as_deref().unwrap_or_default();
         if properties::get(text, properties::REPLY_TO).is_some() {
-            let remark = "requests that wait for a reply are not served";
-            return Err(Refused::new(Fault::NotServed, remark));
+            return Err(Refused::new(Fault::NotServed, "requests that wait for a reply are not served"));
         }
-        let delay = properties::get(text, properties::DELAY).and_then(|level| level.parse().ok());
-        let (text, level) = match delay.unwrap_or(0) {
-            0 if header.batch != Some(true) => timed::begin(text, self.service.later.levels(), now())?,
-            level => (text.to_owned(), level),
-        };
-        let topic = self.topic_for(header).await?;
-        let queue_id = match usize::try_from(header.queue_id) {
-            // The broker chooses: any will do.
-            Err(_negative) => (frame.opaque.unsigned_abs() as usize) % topic.len(),
-            Ok(queue_id) if queue_id < topic.len() => queue_id,
-            Ok(queue_id) => {
-                let remark = format!(
-                    "request queueId[{queue_id}] is illegal, topic {} has {}",
-                    topic.name(),
-                    topic.len()
-                );
-                return Err(Refused::new(Fault::Request, remark));
-            }
-        };
-        let entries = self.entries(header, &text, &frame.body, queue_id)?;
-        let bytes = entries.iter().map(Bytes::len).sum();
-        if level > 0 {
-            // As it is, it waits in another topic for its time.
-            let (topic, waits_in) = self.service.level(level).await?;
-            return Ok(Checked { topic, queue_id: waits_in, told: queue_id, entries, bytes });
+        let refuse = |remark: String| Err(Refused::new(Fault::Message, remark));
+        if flags & !SENDER_FLAGS != 0 {
+            return refuse(format!(
+                "sysFlag has the bits {:#x}, which are not supported",
+                flags & !SENDER_FLAGS
+            ));
         }
-        Ok(Checked { topic, queue_id, told: queue_id, entries, bytes })
+        let largest = self.service.limits.max_message_size.bytes();
+        if body.len() > largest {
+            return Err(BrokerError::TooLarge { size: body.len(), max: largest }.into());
+        }
+        if flags & sys_flag::COMPRESSED == 0 {
+            return Ok(());
+        }
+        // A client that fails to decompress a message also drops the messages after it in the pull response.
+        let (is_batch, body, limit) =
+            (header.batch == Some(true), body.clone(), self.service.largest_unpacked());
+        if is_batch {
+            return refuse("sysFlag says that the batch is compressed, which is not supported".to_owned());
+        }
+        match self.service.decompress(move || compression::verify(flags, &body, limit)).await? {
+            Ok(()) => Ok(()),
+            Err(error) => refuse(format!("sysFlag says that the message is compressed, but {error}")),
+        }
     }
 
     /// The topic, made like the default one if it is not there. That of retries is always made, with one queue, as by RocketMQ.
@@ -152,50 +186,102 @@ impl Peer {
         Ok(queues.create(&header.topic, wanted.min(self.service.config.default_queues)).await?)
     }
 
-    /// What is stored of each message: all but its offsets, which are put in when it is read.
-    fn entries(
-        &self,
-        header: &SendMessage,
-        properties: &str,
-        body: &[u8],
-        queue_id: usize,
-    ) -> Result<Vec<Bytes>, Refused> {
-        let message = Message {
+    /// What the messages of a request have in common. Their offsets are put in when they are read.
+    fn template<'a>(&self, header: &'a SendMessage, queue_id: usize) -> Message<'a> {
+        Message {
             queue_id: i32::try_from(queue_id).unwrap_or(i32::MAX),
-            flag: header.flag,
+            flag: 0,
             queue_offset: 0,
             physical_offset: 0,
             sys_flag: header.sys_flag,
             born_timestamp: header.born_timestamp,
-            born_host: self.remote,
+            born_host: SocketAddr::new(self.remote.ip().to_canonical(), self.remote.port()),
             store_timestamp: now(),
             store_host: self.store_host(),
             reconsume_times: header.reconsume_times.unwrap_or(0),
             prepared_transaction_offset: 0,
-            body,
+            body: &[],
             topic: &header.topic,
-            properties,
-        };
-        if header.batch != Some(true) {
-            return Ok(vec![encoded(&message)?]);
+            properties: "",
         }
-        let mut entries = Vec::new();
-        for record in batch::records(body) {
-            let record = record?;
-            if entries.len() == MAX_BATCH {
-                let remark = format!("a batch has at most {MAX_BATCH} messages");
-                return Err(Refused::new(Fault::Message, remark));
-            }
-            let (flag, body, properties) = (record.flag, record.body, record.properties);
-            if properties::get(properties, properties::DELAY).is_some() || timed::is_timed(properties) {
-                let remark = "a message of a batch cannot be delayed";
-                return Err(Refused::new(Fault::Message, remark));
-            }
-            entries.push(encoded(&Message { flag, body, properties, ..message })?);
-        }
-        if entries.is_empty() {
-            return Err(Refused::new(Fault::Message, "the batch holds no message"));
-        }
-        Ok(entries)
     }
+}
+
+/// The messages of a request: those of its batch, or the single one with these properties.
+fn records<'a>(
+    header: &SendMessage,
+    properties: &'a str,
+    body: &'a [u8],
+) -> impl Iterator<Item = Result<Record<'a>, MessageError>> + use<'a> {
+    let single = (header.batch != Some(true)).then_some(Record { flag: header.flag, body, properties });
+    let batch = batch::records(if single.is_some() { &[] } else { body });
+    single.map(Ok).into_iter().chain(batch)
+}
+
+/// Checks the messages of a request. Returns their number, and the bytes of their bodies and properties.
+fn measure<'a>(
+    header: &SendMessage,
+    records: impl Iterator<Item = Result<Record<'a>, MessageError>>,
+) -> Result<(usize, usize), Refused> {
+    let refuse = |remark: &str| Err(Refused::new(Fault::Message, remark));
+    let (mut n, mut bytes) = (0, 0);
+    for record in records {
+        let Record { body, properties: text, .. } = record?;
+        if header.batch == Some(true) {
+            if delay_level(text)? > 0 || timed::is_timed(text) {
+                return refuse("a message of a batch cannot be delayed");
+            }
+            if is_half_message(text) || properties::get(text, properties::REPLY_TO).is_some() {
+                return refuse("a message of a batch cannot be part of a transaction or wait for a reply");
+            }
+        }
+        (n, bytes) = (n + 1, bytes + body.len() + text.len());
+    }
+    match n {
+        0 => refuse("the batch holds no message"),
+        1..=MAX_BATCH => Ok((n, bytes)),
+        _ => refuse(&format!("the batch has {n} messages; the limit is {MAX_BATCH}")),
+    }
+}
+
+fn is_half_message(text: &str) -> bool {
+    properties::get(text, properties::TRANSACTION_PREPARED)
+        .is_some_and(|flag| flag.eq_ignore_ascii_case("true"))
+}
+
+/// The delay level of a message; 0 if it has none. RocketMQ writes −1 for none, too.
+fn delay_level(text: &str) -> Result<usize, Refused> {
+    let Some(level) = properties::get(text, properties::DELAY) else { return Ok(0) };
+    match level.parse::<i32>() {
+        Ok(level) => Ok(usize::try_from(level).unwrap_or(0)),
+        Err(_) => Err(Refused::new(Fault::Message, format!("DELAY is {level:?}, expected a whole number"))),
+    }
+}
+
+fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<usize, Refused> {
+    match usize::try_from(header.queue_id) {
+        // The broker chooses: any will do.
+        Err(_negative) => Ok((opaque.unsigned_abs() as usize) % topic.len()),
+        Ok(queue_id) if queue_id < topic.len() => Ok(queue_id),
+        Ok(queue_id) => {
+            let remark =
+                format!("request queueId[{queue_id}] is illegal, topic {} has {}", topic.name(), topic.len());
+            Err(Refused::new(Fault::Request, remark))
+        }
+    }
+}
+
+/// The properties as they are stored: without forged retry marks, and with those for traces if they fit.
+fn stored_properties(sent: &str, topic: &str) -> String {
+    let is_marked = sent.contains("WEIR_") && topic != GATEWAY_RETRY_TOPIC;
+    let mut text = if is_marked { marks::unmarked(sent) } else { sent.to_owned() };
+    if text.len() + TRACE_BYTES <= MAX_PROPERTIES {
+        text.reserve(TRACE_BYTES);
+        for (name, value) in TRACE_PROPERTIES {
+            if properties::get(sent, name).is_none() {
+                properties::push(&mut text, name, value);
+            }
+        }
+    }
+    text
 }

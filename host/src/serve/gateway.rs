@@ -58,7 +58,9 @@ pub(super) fn serve(
             frame: largest.saturating_add(FRAME_PADDING),
             filter: config.plugins.max_artifact_size.bytes(),
             pending_output: limits.pending_output.bytes(),
+            pending_requests: limits.pending_publish.bytes(),
             pending_deliveries: limits.pending_deliveries.bytes(),
+            all_deliveries: limits.all_deliveries.bytes(),
             largest_unpacked: largest.saturating_mul(MOST_UNPACKED),
             idle: limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES),
         },
@@ -67,6 +69,7 @@ pub(super) fn serve(
         tries: config.broker.quarantine_after,
         registrations: Some(config.gateway.registrations.clone())
             .filter(|folder| !folder.as_os_str().is_empty()),
+        on_verdicts: crate::rocketmq::trace_gateway(house.broker.group_decisions()),
         metrics: metrics.of_gateway(),
     };
     Gateway::serve(filters, Arc::clone(&house.workers), options, listeners, stop)

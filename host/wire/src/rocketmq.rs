@@ -12,6 +12,7 @@
 //! | [`batch`] | the records of a batch of messages that is sent |
 //! | [`properties`] | the properties of a message, in one text |
 //! | [`compression`] | packed bodies, with bounds |
+//! | [`legacy`] | converts stored messages for older clients |
 //!
 //! Which code stands for which failure is the server's business: here is only [`ResponseCode`].
 
@@ -23,6 +24,7 @@ pub mod fields;
 pub mod frame;
 pub mod header;
 pub mod json;
+pub mod legacy;
 pub mod message;
 pub mod properties;
 

@@ -43,6 +43,8 @@ pub struct Traced {
     pub place: MessagePlace,
     /// Whether its entry has more than one.
     pub is_batched: bool,
+    /// The id of a RocketMQ message. Then the local name of `topic` is its topic, and `subscription` is a group.
+    pub rocketmq_id: Option<String>,
     /// What was decided.
     pub decision: Decision,
 }
@@ -64,6 +66,8 @@ impl Trace {
         self.lost.swap(0, Ordering::Relaxed)
     }
 }
+
+type IdOf<'a> = &'a dyn Fn(MessagePlace) -> Option<String>;
 
 struct Follower {
     wanted: Wanted,
@@ -97,12 +101,22 @@ impl Traces {
 
     /// Hands on what was decided for a subscription. Waits for nobody.
     pub(crate) fn tell(&self, topic: &TopicName, subscription: &str, pages: &[Page]) {
-        if !self.any.load(Ordering::Relaxed) {
+        self.tell_with_ids(topic, subscription, pages, &|_| None);
+    }
+
+    /// Whether any trace is open.
+    pub(super) fn is_followed(&self) -> bool {
+        self.any.load(Ordering::Relaxed)
+    }
+
+    /// As [`tell`](Self::tell), with a function that gives each [`Traced::rocketmq_id`].
+    pub(super) fn tell_with_ids(&self, topic: &TopicName, subscription: &str, pages: &[Page], id: IdOf<'_>) {
+        if !self.is_followed() {
             return;
         }
         let all = self.all.read();
         for follower in all.iter().filter(|follower| follower.wants(topic, subscription)) {
-            pages.iter().for_each(|page| follower.tell(topic, subscription, page));
+            pages.iter().for_each(|page| follower.tell(topic, subscription, page, id));
         }
         let is_stale = all.iter().any(|follower| follower.decisions.is_closed());
         drop(all);
@@ -121,7 +135,7 @@ impl Follower {
             && to.as_ref().is_none_or(|to| to == subscription)
     }
 
-    fn tell(&self, topic: &TopicName, subscription: &str, page: &Page) {
+    fn tell(&self, topic: &TopicName, subscription: &str, page: &Page, id: IdOf<'_>) {
         let Wanted { class, sample, .. } = &self.wanted;
         if class.as_ref().is_some_and(|class| page.filters.iter().all(|filter| filter.class != *class)) {
             return;
@@ -139,6 +153,7 @@ impl Follower {
                 subscription: subscription.to_owned(),
                 place: judged.place,
                 is_batched: judged.is_batched,
+                rocketmq_id: id(judged.place),
                 decision: page.decided(judged.row, judged.code),
             });
         }

@@ -6,9 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use weir_extension::Field;
-use weir_filter::{Chain, Failure, Judgement, Messages, Outcome, Panicked, Paused, Pinned, Worker, Workers};
+use weir_filter::{
+    Chain, Failure, FilterVersion, Judgement, Messages, OnFailure, Outcome, Panicked, Paused, Pinned, Worker,
+    Workers,
+};
 use weir_wire::rocketmq::compression::decompress;
 use weir_wire::rocketmq::{Message, properties};
+
+/// A batch ends once its decompressed bodies have this many bytes. Only filter threads decompress, one batch each.
+const MAX_DECOMPRESSED_BYTES: usize = 8 * 1024 * 1024;
 
 /// What a filter makes of a message.
 #[derive(Clone, Debug)]
@@ -21,8 +27,43 @@ pub enum Fate {
     Later(Duration),
     /// The filter broke on it.
     Broke(Arc<Failure>),
-    /// The filter was too slow to come to it.
+    /// Its body cannot be decompressed, for this reason. It becomes a dead letter.
+    Unreadable(Arc<str>),
+    /// The filter was too slow to come to it, or the batch ended before it.
     Unreached,
+}
+
+/// The verdicts of a chain on a batch, for traces and diagnosis.
+#[derive(Clone, Debug)]
+pub struct Verdicts {
+    /// The filters with their versions.
+    pub filters: Arc<[FilterVersion]>,
+    /// One for each message; `None` if it was not evaluated.
+    pub each: Vec<Option<Verdict>>,
+}
+
+/// The result of evaluating one message.
+#[derive(Clone, Debug)]
+pub enum Verdict {
+    /// The outcome, and the index of the filter that decided it.
+    Given(Outcome, u8),
+    /// A filter reads the body, which cannot be decompressed.
+    Unreadable {
+        /// Why not.
+        reason: Arc<str>,
+        /// Whether the failure policy delivers the message anyway.
+        is_delivered: bool,
+    },
+}
+
+/// A batch after its evaluation.
+pub struct Evaluated<M> {
+    /// The messages.
+    pub messages: Vec<M>,
+    /// What to do with each.
+    pub fates: Vec<Fate>,
+    /// Why.
+    pub verdicts: Verdicts,
 }
 
 /// Asks a worker: [`Worker::judge_turn`], or [`Worker::judge_turn_again`]. Consumers wait for a pull, and others for the
@@ -57,7 +98,7 @@ pub async fn judge<M: Send + 'static>(
     ask: Ask,
     chain: Arc<Chain>,
     batch: Batch<M>,
-) -> Result<Result<(Vec<M>, Vec<Fate>), Paused>, Panicked> {
+) -> Result<Result<Evaluated<M>, Paused>, Panicked> {
     // A version that is new is configured there, which may take a while.
     let pinned = match chain.pin_if_known() {
         Some(pinned) => pinned,
@@ -70,8 +111,8 @@ pub async fn judge<M: Send + 'static>(
     let by = pinned.clone();
     let work = move |worker: &mut Worker| {
         let messages: Vec<&Bytes> = batch.messages.iter().map(batch.bytes).collect();
-        let fates = fates(worker, ask, &by, &batch.topic, &messages, batch.largest_unpacked)?;
-        Ok((batch.messages, fates))
+        let (fates, verdicts) = evaluate(worker, ask, &by, &batch.topic, &messages, batch.largest_unpacked)?;
+        Ok(Evaluated { messages: batch.messages, fates, verdicts })
     };
     let mut judging = workers.judge(&pinned, work).await;
     let held = match judging.end().await {
@@ -87,24 +128,56 @@ pub async fn judge<M: Send + 'static>(
     Ok(Err(paused))
 }
 
-fn fates(
+/// Evaluates messages on the calling thread. A body may have `limit` bytes when decompressed.
+///
+/// # Errors
+/// When the chain cannot be called now.
+pub fn evaluate(
     worker: &mut Worker,
     ask: Ask,
     chain: &Pinned,
     topic: &str,
     stored: &[&Bytes],
     limit: usize,
-) -> Result<Vec<Fate>, Paused> {
-    let mut fates = vec![Fate::Unwanted; stored.len()];
+) -> Result<(Vec<Fate>, Verdicts), Paused> {
+    let mut fates = vec![Fate::Unreached; stored.len()];
+    let mut verdicts = vec![None; stored.len()];
     let (mut places, mut texts) = (Vec::with_capacity(stored.len()), Vec::with_capacity(stored.len()));
+    let reads_payload = chain.reads().contains(&Field::Payload);
+    let (mut payloads, mut decompressed) = (Vec::new(), 0);
     for (place, bytes) in stored.iter().enumerate() {
-        match Message::properties_of(bytes) {
-            Some(text) => {
-                places.push(place);
-                texts.push(text);
-            }
-            None => drop(is_whole(bytes, topic)),
+        if decompressed >= MAX_DECOMPRESSED_BYTES {
+            break;
         }
+        let Some(text) = Message::properties_of(bytes) else {
+            is_whole(bytes, topic);
+            fates[place] = Fate::Unwanted;
+            continue;
+        };
+        if reads_payload {
+            let (flags, body) = Message::body_of(bytes).expect("its properties lie behind it");
+            match decompress(flags, &bytes.slice_ref(body), limit) {
+                Ok(payload) => {
+                    decompressed += payload.len();
+                    payloads.push(payload);
+                }
+                Err(error) => {
+                    // Finding out may have cost as much as the largest body.
+                    decompressed += limit;
+                    let reason = Arc::<str>::from(format!("the filter cannot read the payload: {error}"));
+                    let is_delivered = chain.on_failure() == OnFailure::Deliver;
+                    fates[place] = match (is_whole(bytes, topic), is_delivered) {
+                        (false, _) => Fate::Unwanted,
+                        (true, true) => Fate::Wanted,
+                        (true, false) => Fate::Unreadable(Arc::clone(&reason)),
+                    };
+                    verdicts[place] = Some(Verdict::Unreadable { reason, is_delivered });
+                    continue;
+                }
+            }
+        }
+        places.push(place);
+        texts.push(text);
     }
     let messages = || places.iter().map(|place| stored[*place]);
     let mut view = worker.view(chain);
@@ -113,38 +186,30 @@ fn fates(
     view.fill_text(&Field::Topic, first, topic);
     view.fill_texts(&Field::Key, first, texts.iter().map(|text| properties::get(text, properties::KEYS)));
     view.fill_numbers(&Field::PublishTime, first, messages().map(|bytes| Message::born_timestamp_of(bytes)));
-    let payloads = messages().map(|bytes| {
-        let (flags, body) = Message::body_of(bytes).expect("its properties lie behind it");
-        let packed = bytes.slice_ref(body);
-        // One that cannot be unpacked is seen as it was sent.
-        decompress(flags, &packed, limit).unwrap_or(packed)
-    });
-    view.fill_payloads(first, payloads);
+    view.fill_payloads(first, payloads.into_iter());
     let judgement = ask(worker, chain, &view, 0);
     worker.give_back(view);
     let outcomes = match judgement {
         Judgement::Judged(outcomes) => outcomes,
         Judgement::Paused(paused) => return Err(paused),
     };
+    let decided_by = worker.decided_by().into_iter().chain(std::iter::repeat(0));
     // What its turn did not come to has no outcome.
-    let outcomes = outcomes.into_iter().map(Some).chain(std::iter::repeat(None));
-    for (place, outcome) in places.into_iter().zip(outcomes) {
-        let Some(outcome) = outcome else {
-            fates[place] = Fate::Unreached;
-            continue;
-        };
+    for ((place, outcome), by) in places.into_iter().zip(outcomes).zip(decided_by) {
         if !matches!(outcome, Outcome::Reject) && !is_whole(stored[place], topic) {
+            fates[place] = Fate::Unwanted;
             continue;
         }
-        fates[place] = match outcome {
+        fates[place] = match &outcome {
             Outcome::Accept | Outcome::Deliver(_) => Fate::Wanted,
             Outcome::Reject | Outcome::Discard(_) => Fate::Unwanted,
-            Outcome::Reschedule(delay) => Fate::Later(delay),
-            Outcome::Withhold(failure) if matches!(*failure, Failure::NotReached { .. }) => Fate::Unreached,
-            Outcome::Withhold(failure) => Fate::Broke(failure),
+            Outcome::Reschedule(delay) => Fate::Later(*delay),
+            Outcome::Withhold(failure) if matches!(**failure, Failure::NotReached { .. }) => continue,
+            Outcome::Withhold(failure) => Fate::Broke(Arc::clone(failure)),
         };
+        verdicts[place] = Some(Verdict::Given(outcome, by));
     }
-    Ok(fates)
+    Ok((fates, Verdicts { filters: Arc::clone(chain.versions()), each: verdicts }))
 }
 
 /// Whether all of a message can be read. One that cannot is damaged, and is passed over: its client would drop it, and all

@@ -14,6 +14,8 @@ use tokio::time::timeout;
 use weir_wire::rocketmq::frame::DecodeError;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
 
+use crate::memory::STALL_TIMEOUT;
+
 /// How many of them are read at one time, of all connections: each may take as much memory as the largest filter.
 pub const MAX_AT_ONCE: usize = 4;
 
@@ -32,6 +34,9 @@ pub enum Ended {
     /// What comes is not the protocol.
     #[error(transparent)]
     Violation(#[from] DecodeError),
+    /// The peer sends a frame too slowly.
+    #[error("a frame stayed incomplete for {STALL_TIMEOUT:?} while other connections waited for memory")]
+    Stalled,
 }
 
 /// A request that was too large for its decoder.

@@ -82,6 +82,17 @@ impl Gateway {
         door.wait(of, &message, &properties, broke as usize).await
     }
 
+    /// Moves a message whose body a filter cannot read to the group's dead letters.
+    pub(super) async fn dead_letter(
+        &self,
+        door: &Door,
+        of: Subscriber<'_>,
+        stored: &[u8],
+        reason: &str,
+    ) -> Result<(), NotTaken> {
+        door.bury(of, &Message::decode(&mut &*stored)?, &reason).await
+    }
+
     /// A message came out in vain: it comes out again, with growing pauses.
     async fn postpone(&self, door: &Door, of: Subscriber<'_>, message: &Message<'_>) -> Result<(), NotTaken> {
         let (properties, level) = marks::in_vain(message.properties, &self.options.delay_levels);
@@ -200,7 +211,10 @@ impl Gateway {
             largest_unpacked: self.options.limits.largest_unpacked,
         };
         let fate = match judge(&self.workers, Worker::judge_turn_again, chain, batch).await {
-            Ok(Ok((_, fates))) => fates.into_iter().next().unwrap_or(Fate::Unreached),
+            Ok(Ok(judged)) => {
+                (self.options.on_verdicts)(topic, group, &judged.messages, &judged.verdicts);
+                judged.fates.into_iter().next().unwrap_or(Fate::Unreached)
+            }
             Ok(Err(paused)) => Fate::Later(paused.retry_after),
             Err(_panicked_and_told) => Fate::Unreached,
         };
@@ -213,6 +227,7 @@ impl Gateway {
             Fate::Unwanted => Ok(()),
             Fate::Broke(failure) => self.withhold(door, of, stored, &failure).await,
             Fate::Later(delay) => self.put_off(door, of, stored, delay).await,
+            Fate::Unreadable(reason) => door.bury(of, &message, &reason).await,
             Fate::Unreached => self.postpone(door, of, &message).await,
         };
         match sent {

@@ -8,6 +8,15 @@ use weir_wire::rocketmq::properties;
 /// What stands in front of a group's name in that of the topic where its messages come again.
 pub const RETRY: &str = "%RETRY%";
 
+/// The group that filter servers pull for; every broker knows it. RocketMQ: `FILTERSRV_CONSUMER_GROUP`.
+pub const GATEWAY_GROUP: &str = "FILTERSRV_CONSUMER";
+
+/// The retry topic in which messages wait for a gateway. Their marks belong to that gateway, not to the broker.
+pub const GATEWAY_RETRY_TOPIC: &str = "%RETRY%FILTERSRV_CONSUMER";
+
+/// The physical offset of the original message, by which traces and diagnosis know it.
+const ORIGIN: &str = "WEIR_ORIGIN";
+
 /// The topic that it was judged in.
 pub const JUDGED_IN: &str = "WEIR_JUDGED_IN";
 
@@ -29,9 +38,15 @@ const REASON: &str = "WEIR_REASON";
 /// The longest reason, in characters.
 const MAX_REASON: usize = 500;
 
-/// With the topic that it was judged in.
-pub fn judged_in(text: &str, topic: &str) -> String {
-    with(text, JUDGED_IN, topic)
+/// With the topic that it was judged in, and its physical offset there unless an earlier round has noted that.
+pub fn judged_in(text: &str, topic: &str, physical_offset: i64) -> String {
+    let origin = origin(text).unwrap_or(physical_offset);
+    with(&with(text, JUDGED_IN, topic), ORIGIN, &origin.to_string())
+}
+
+/// The physical offset of the message of which this one is a waiting copy.
+pub fn origin(text: &str) -> Option<i64> {
+    properties::get(text, ORIGIN)?.parse().ok()
 }
 
 /// How often a filter has broken on it.
@@ -58,7 +73,7 @@ pub fn in_vain(text: &str, levels: &[Duration]) -> (String, usize) {
 
 /// Without what is of use only as long as a filter is to be asked again.
 pub fn unmarked(text: &str) -> String {
-    let own = [JUDGED_IN, BROKE, CLASS, IN_VAIN];
+    let own = [JUDGED_IN, ORIGIN, BROKE, CLASS, IN_VAIN];
     own.iter().fold(text.to_owned(), |text, name| properties::without(&text, name))
 }
 
@@ -88,7 +103,8 @@ mod tests {
     #[test]
     fn marks_come_and_go() {
         let sent = "a\u{1}1\u{2}TAGS\u{1}b\u{2}";
-        let marked = broken(&judged_in(sent, "T"), 2);
+        let marked = broken(&judged_in(sent, "T", 7), 2);
+        assert_eq!(origin(&judged_in(&marked, "T", 9)), Some(7));
         assert_eq!(properties::get(&marked, JUDGED_IN), Some("T"));
         assert_eq!((times_broken(sent), times_broken(&marked), times_broken(&broken(&marked, 3))), (0, 2, 3));
         assert_eq!(unmarked(&marked), sent);

@@ -23,14 +23,12 @@ use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
 use super::classes::awaited;
 use super::doors::Door;
-use super::judging::{Batch, Fate, as_witness, judge};
+use super::judging::{Batch, Evaluated, Fate, as_witness, judge};
 use super::later::Subscriber;
+use super::marks::GATEWAY_GROUP;
 use super::relay::{Relay, refused};
-use super::remote::Response;
+use crate::memory::attach;
 use crate::metrics::Counted;
-
-/// The group that filter servers pull for; every broker knows it. RocketMQ: `FILTERSRV_CONSUMER_GROUP`.
-pub(super) const GROUP: &str = "FILTERSRV_CONSUMER";
 
 /// The most messages that one pull gets.
 const MAX_MESSAGES: usize = 1_024;
@@ -60,6 +58,9 @@ const MAX_SUSPEND: Duration = Duration::from_secs(20);
 
 /// How much later than that an answer may come.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long speculative responses are awaited after the first one. They may be stuck behind a response that waits for memory.
+const PREFETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// After how long a message is tried again that the broker did not take back.
 const NOT_TAKEN_PAUSE: Duration = Duration::from_secs(1);
@@ -105,6 +106,10 @@ struct Pull<'a> {
     named: Option<ClassName>,
     /// How many messages are wanted.
     most: usize,
+    /// The size limit of the response, except for its first message.
+    max_bytes: usize,
+    /// The bodies of the broker's last responses. Their memory reservations also cover the copies in `body`.
+    fetched: Vec<Bytes>,
     start: Instant,
     /// Until when it may wait.
     until: Option<Instant>,
@@ -126,8 +131,6 @@ struct Fetched {
     messages: Vec<Bytes>,
     /// The offset behind them.
     next: i64,
-    /// Keep the room that they take.
-    _responses: Vec<Response>,
 }
 
 /// What a look at messages came to.
@@ -179,6 +182,7 @@ impl Relay {
             let Some(until) = until else { return Some(self.found(&mut pull)) };
             // Others gather meanwhile; and what it looks at next may be held up, too.
             (pull.gathering, pull.at_once) = (None, 0);
+            pull.fetched.clear();
             tokio::select! {
                 _changed = changes.changed() => {}
                 () = sleep_until(until.min(Instant::now() + pause)) => {}
@@ -217,7 +221,7 @@ impl Relay {
             let _ = judge(workers, as_witness, Arc::clone(&chain), batch(newest)).await;
         }
         let judged = judge(workers, Worker::judge_turn, Arc::clone(&chain), batch(fetched.messages)).await;
-        let (messages, fates) = match judged {
+        let Evaluated { messages, fates, verdicts } = match judged {
             Ok(Ok(judged)) => judged,
             Ok(Err(paused)) => return Looked::HeldUp(paused.retry_after),
             Err(panicked) => {
@@ -227,9 +231,14 @@ impl Relay {
         let reached = fates.iter().filter(|fate| !matches!(fate, Fate::Unreached));
         chain.let_through(fates.iter().filter(|fate| matches!(fate, Fate::Wanted)).count(), reached.count());
         let had_looked = pull.has_looked();
-        match self.sort(pull, &messages, fates, door).await {
+        let sorted = self.sort(pull, &messages, fates, door).await;
+        let is_passed = |message: &Bytes| Message::queue_offset_of(message).is_some_and(|at| at < pull.next);
+        let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
+        let passed = &messages[..messages.partition_point(is_passed)];
+        (self.gateway.options.on_verdicts)(topic, group, passed, &verdicts);
+        match sorted {
             Ok(true) => pull.next = pull.next.max(fetched.next),
-            Ok(false) => {}
+            Ok(false) => return Looked::Done(self.found(pull)),
             Err(pause) => return Looked::HeldUp(pause),
         }
         if !had_looked && pull.has_looked() {
@@ -249,7 +258,7 @@ impl Relay {
         let mut request = pull.of_ours(Duration::ZERO);
         request.opaque = self.remote.own_number();
         request.fields.set(PullMessage::QUEUE_OFFSET, pull.ends.1 - 1);
-        let response = self.remote.send(&request, false).await.ok()?.response(PATIENCE).await.ok()?;
+        let response = self.remote.send(&request, true).await.ok()?.response(PATIENCE).await.ok()?;
         cut(response.frame.body).ok()
     }
 
@@ -257,31 +266,30 @@ impl Relay {
     /// answer, if that is known by then.
     async fn fetch(&self, pull: &mut Pull<'_>, enough: usize, suspend: Duration) -> Result<Fetched, Frame> {
         let (at, at_once) = (pull.next, pull.at_once);
+        // The next response may need their memory.
+        pull.fetched.clear();
         // Brokers may answer later than they are asked to; whoever has something to tell does not wait for that.
         let patience = if pull.has_looked() && !suspend.is_zero() { suspend } else { suspend + PATIENCE };
         let (mut asked, mut request) = (Vec::new(), pull.of_ours(suspend));
         for nth in 0..pull.ahead(enough) {
             request.opaque = self.remote.own_number();
             request.fields.set(PullMessage::QUEUE_OFFSET, at + nth * at_once);
-            // One that is looked at alone is held against the room of the connection.
-            asked.push(self.remote.send(&request, pull.gathering.is_none()).await);
+            asked.push(self.remote.send(&request, nth > 0).await);
         }
         let refuse = |remark: String| refused(pull.request, remark);
-        // Whoever waits for the last one first is woken once, mostly.
-        let (until, mut responses) = (Instant::now() + patience, Vec::with_capacity(asked.len()));
-        for asked in asked.into_iter().rev() {
-            responses.push(match asked {
-                Ok(asked) => asked.response(until.saturating_duration_since(Instant::now())).await,
-                Err(unanswered) => Err(unanswered),
-            });
-        }
-        let mut fetched = Fetched { messages: Vec::new(), next: at, _responses: Vec::new() };
-        for (nth, response) in (0..).zip(responses.into_iter().rev()) {
+        let (mut fetched, mut has_large) = (Fetched { messages: Vec::new(), next: at }, false);
+        let mut deadline = Instant::now() + patience;
+        for (nth, asked) in (0..).zip(asked) {
             let is_first = nth == 0;
             if !is_first && fetched.next != at + nth * at_once {
                 // The broker sent fewer at once: what was pulled ahead does not follow them.
                 break;
             }
+            let response = match asked {
+                Ok(asked) => asked.response(deadline.saturating_duration_since(Instant::now())).await,
+                Err(unanswered) => Err(unanswered),
+            };
+            deadline = deadline.min(Instant::now() + PREFETCH_TIMEOUT);
             let response = match response {
                 Ok(response) if response.frame.code == ResponseCode::Success.number() => response,
                 _ if !is_first => break,
@@ -301,10 +309,15 @@ impl Relay {
             pull.at_once = told.next_begin_offset - fetched.next;
             pull.ends = (told.min_offset, told.max_offset);
             fetched.next = told.next_begin_offset;
-            fetched._responses.push(response);
+            has_large |= response.frame.body.len() > MAX_BYTES;
+            pull.fetched.push(response.frame.body);
         }
         // The last ones are fewer.
-        let at_once = if fetched.next < pull.ends.1 { pull.at_once } else { at_once };
+        let mut at_once = if fetched.next < pull.ends.1 { pull.at_once } else { at_once };
+        if has_large {
+            // Large messages are not pulled ahead.
+            (pull.at_once, at_once) = (0, 0);
+        }
         self.known.set(&pull.header, Some(Told { end: pull.ends.1, at_once }));
         Ok(fetched)
     }
@@ -327,6 +340,9 @@ impl Relay {
                 return Ok(false);
             }
             let taken = match fate {
+                Fate::Wanted if pull.messages > 0 && pull.body.len() + message.len() > pull.max_bytes => {
+                    return Ok(false);
+                }
                 Fate::Wanted => {
                     pull.body.put_slice(message);
                     pull.messages += 1;
@@ -336,6 +352,7 @@ impl Relay {
                 Fate::Unreached => return Err(Duration::ZERO),
                 Fate::Later(delay) => self.gateway.put_off(door, of, message, delay).await,
                 Fate::Broke(failure) => self.gateway.withhold(door, of, message, &failure).await,
+                Fate::Unreadable(reason) => self.gateway.dead_letter(door, of, message, &reason).await,
             };
             if let Err(reason) = taken {
                 warn!(topic = of.topic, group = of.group, %reason, "a message that its filter did not decide on stays in its queue");
@@ -356,6 +373,7 @@ impl Relay {
         let metrics = &self.gateway.options.metrics;
         metrics.delivered_messages.inc_by(pull.messages as u64);
         metrics.delivered_bytes.inc_by(pull.body.len() as u64);
+        let fetched = Some(std::mem::take(&mut pull.fetched)).filter(|_| pull.messages > 0);
         let result = PullResult {
             suggest_which_broker_id: 0,
             next_begin_offset: pull.next,
@@ -364,7 +382,7 @@ impl Relay {
         };
         Frame {
             fields: result.write(),
-            body: pull.body.split().freeze(),
+            body: attach(pull.body.split().freeze(), fetched),
             ..pull.request.response(code, Some(remark.to_owned()))
         }
     }
@@ -384,6 +402,8 @@ impl<'a> Pull<'a> {
             request,
             named: None,
             most: most.min(MAX_MESSAGES),
+            max_bytes: header.max_bytes(MAX_BYTES),
+            fetched: Vec::new(),
             start,
             until: header.has(PullMessage::SUSPEND).then(|| start + suspend.min(MAX_SUSPEND)),
             body: BytesMut::new(),
@@ -415,7 +435,7 @@ impl<'a> Pull<'a> {
             Some(until) if self.messages == 0 => Instant::now() >= until,
             _ => {
                 self.messages >= self.most
-                    || self.body.len() >= MAX_BYTES
+                    || (self.messages > 0 && self.body.len() >= self.max_bytes)
                     || (self.messages > 0 && self.gathering.is_none())
                     || self.is_at_end()
                     || self.start.elapsed() >= MAX_LOOKING
@@ -445,13 +465,14 @@ impl<'a> Pull<'a> {
     fn of_ours(&self, suspend: Duration) -> Frame {
         let suspends = if suspend.is_zero() { 0 } else { PullMessage::SUSPEND };
         let ours = PullMessage {
-            consumer_group: GROUP.to_owned(),
+            consumer_group: GATEWAY_GROUP.to_owned(),
             sys_flag: PullMessage::SUBSCRIPTION | suspends,
             commit_offset: 0,
             suspend_timeout_millis: i64::try_from(suspend.as_millis()).unwrap_or(i64::MAX),
             subscription: Some("*".to_owned()),
             sub_version: 0,
             expression_type: Some("TAG".to_owned()),
+            max_msg_bytes: self.header.max_msg_bytes.map(|_| i32::try_from(MAX_BYTES).unwrap_or(i32::MAX)),
             ..self.header.clone()
         };
         // What else newer clients say of it, brokers of their time may want to know.

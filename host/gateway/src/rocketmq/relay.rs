@@ -29,13 +29,17 @@ use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 use super::Gateway;
 use super::classes::{register, remark, upload_of};
 use super::doors::Door;
+use super::frames::{Frames, RawFrame};
 use super::large::{Ended, Large};
 use super::pull::Known;
-use super::remote::{Frames, Reading, Remote};
+use super::remote::{Reading, Remote};
 use crate::outbox::{Closed, Outbox, Outgoing, outbox};
 
 /// The most classes that the consumers of one connection may name; more are not known by name.
 const MAX_NAMED: usize = 10_000;
+
+/// The longest name of a topic or group that brokers accept, in bytes.
+const MAX_NAME: usize = 255;
 
 /// A request that stops here counts once more for each so many bytes that are kept of it.
 const LARGE_REQUEST: usize = 1024;
@@ -109,9 +113,10 @@ pub(super) async fn run(
     };
     let limits = &gateway.options.limits;
     let (reader, writer_half) = socket.into_split();
-    let mut frames = Frames::new(reader, limits);
+    let sizes = weir_wire::rocketmq::Limits { frame: limits.frame, ..Default::default() };
+    let mut frames = Frames::new(reader, sizes, gateway.memory.requests.share());
     let (client, writer) = outbox(limits.pending_output, limits.idle);
-    let mut writing = tokio::spawn(writer.run(writer_half));
+    let mut writing = tokio::spawn(writer.yielding(gateway.memory.clone()).run(writer_half));
     let reached = tokio::select! {
         () = stop.cancelled() => None,
         reached = reach(&gateway, &to, &mut frames, &client) => reached,
@@ -144,7 +149,7 @@ pub(super) async fn run(
         ended = relay.read_client(frames, first) => ended,
         ended = relay.read_remote(reading) => ended,
     };
-    if let Err(Ended::Violation(reason)) = &ended {
+    if let Err(reason @ (Ended::Violation(_) | Ended::Stalled)) = &ended {
         gateway.options.metrics.protocol_errors.inc();
         info!(%reason, "closed by us");
     }
@@ -172,7 +177,7 @@ impl Relay {
             let next = match first.take() {
                 Some(bytes) => Ok(Some(bytes)),
                 None => match timeout(limits.idle, frames.next()).await {
-                    Ok(next) => next,
+                    Ok(next) => next.map(|raw| raw.map(RawFrame::into_bytes)),
                     Err(_elapsed) => break,
                 },
             };
@@ -268,6 +273,7 @@ impl Relay {
             for subscription in group.subscription_data_set {
                 if subscription.class_filter_mode
                     && named.len() < MAX_NAMED
+                    && subscription.topic.len().max(group.group_name.len()) <= MAX_NAME
                     && let Ok(class) = ClassName::new(&subscription.sub_string)
                 {
                     let key = (subscription.topic, group.group_name.clone());
@@ -296,11 +302,12 @@ impl Relay {
                 Here::Route(code) => Some(relay.route(code, &request).await),
                 Here::Pull(door) => relay.pull(&door, &request).await,
             };
-            drop(permit);
             if let Some(answer) = answer {
                 // Gone: then nobody wants to know.
                 let _gone = send(&relay.client, &request, answer).await;
             }
+            // Held until now, so that a client that does not read cannot pile up responses.
+            drop(permit);
         });
     }
 
@@ -348,7 +355,8 @@ async fn reach(gateway: &Gateway, to: &Counterpart, frames: &mut Frames, client:
             let answer = refused(&request, "whom weir would pass it on to is away".to_owned());
             send(client, &request, answer).await.ok()?;
         }
-        first = timeout(gateway.options.limits.idle, frames.next()).await.ok()?.ok()?;
+        first =
+            timeout(gateway.options.limits.idle, frames.next()).await.ok()?.ok()?.map(RawFrame::into_bytes);
         first.as_ref()?;
     }
 }

@@ -9,22 +9,19 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use weir_wire::rocketmq::frame::{EncodeError, encode_head};
-use weir_wire::rocketmq::{Decoder, Fields, Frame, RequestCode};
+use weir_wire::rocketmq::{Fields, Frame, MAX_FRAME, RequestCode};
 
 use super::Limits;
-use super::large::{self, Ended, Large};
+use super::frames::Frames;
+use super::large::Ended;
+use crate::memory::{Memory, Share, attach};
 use crate::outbox::{Closed, Outbox, Outgoing, outbox};
-
-/// Room that is made in the read buffer for each read.
-const READ_BUFFER: usize = 32 * 1024;
 
 /// How long a server may take to be connected to. RocketMQ: `connectTimeoutMillis`.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
@@ -32,59 +29,19 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 /// How long it may take to send what was passed on before the end: clients commit their offsets last.
 const LAST_WORDS: Duration = Duration::from_secs(3);
 
-/// Reads whole frames off a socket.
-pub(super) struct Frames {
-    socket: OwnedReadHalf,
-    buffer: BytesMut,
-    decoder: Decoder,
-}
-
-impl Frames {
-    pub(super) fn new(socket: OwnedReadHalf, limits: &Limits) -> Self {
-        let limits = weir_wire::rocketmq::Limits { frame: limits.frame, ..Default::default() };
-        Self { socket, buffer: BytesMut::new(), decoder: Decoder::new(limits) }
-    }
-
-    /// The next frame as it came; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Ended> {
-        loop {
-            if let Some(frame) = self.decoder.cut(&mut self.buffer)? {
-                return Ok(Some(frame));
-            }
-            self.buffer.reserve(READ_BUFFER);
-            if self.socket.read_buf(&mut self.buffer).await? == 0 {
-                return Ok(None);
-            }
-        }
-    }
-
-    /// The next frame, which was too large.
-    pub(super) async fn large(
-        &mut self,
-        largest_filter: usize,
-        places: &Arc<Semaphore>,
-    ) -> Result<Large, Ended> {
-        large::read(&self.decoder, &mut self.socket, &mut self.buffer, largest_filter, places).await
-    }
-
-    /// What a frame says; `None` if that cannot be read, which need not concern whoever passes it on.
-    pub(super) fn read(&self, frame: &Bytes) -> Option<Frame> {
-        let read = self.decoder.read(frame.clone());
-        read.inspect_err(|error| tracing::debug!(%error, "a frame is passed on unread")).ok()
-    }
-}
+/// The largest response to a speculative pull that is kept. A broker's response with several messages is smaller.
+const MAX_PREFETCH_BYTES: usize = 512 * 1024;
 
 /// A response that somebody waited for. As long as it is kept, the connection may have less room for others.
 pub(super) struct Response {
     pub(super) frame: Frame,
-    _room: Option<OwnedSemaphorePermit>,
 }
 
 /// Whoever waits for a response.
 struct Waiting {
     tell: oneshot::Sender<Response>,
-    /// The response is held against what may be looked at of the connection.
-    takes_room: bool,
+    /// The response is dropped if it is large or memory is short.
+    is_speculative: bool,
 }
 
 /// A request that was sent. Dropped, nobody waits for its response any more.
@@ -154,9 +111,8 @@ pub(super) struct Remote {
 pub(super) struct Reading {
     frames: Frames,
     remote: Arc<Remote>,
-    /// As many permits as there may be bytes of responses that somebody looks at.
-    room: Arc<Semaphore>,
-    most: u32,
+    /// For responses to speculative requests.
+    prefetch: Share,
 }
 
 impl Drop for Reading {
@@ -169,13 +125,18 @@ impl Drop for Reading {
 
 impl Remote {
     /// Connects to `host:port`.
-    pub(super) async fn connect(address: &str, limits: &Limits) -> io::Result<(Arc<Self>, Reading)> {
+    pub(super) async fn connect(
+        address: &str,
+        limits: &Limits,
+        memory: &Memory,
+    ) -> io::Result<(Arc<Self>, Reading)> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it cannot be connected to in time");
         let socket = timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await.map_err(late)??;
         socket.set_nodelay(true)?;
         let local = socket.local_addr()?;
         let (reader, writer_half) = socket.into_split();
         let (outbox, writer) = outbox(limits.pending_output, limits.idle);
+        let writer = writer.yielding(memory.clone());
         let gone = CancellationToken::new();
         let remote = Arc::new(Self {
             local,
@@ -194,16 +155,18 @@ impl Remote {
                 () = cut => {}
             }
         });
-        let most = u32::try_from(limits.pending_deliveries).unwrap_or(u32::MAX).max(1);
-        let room = Arc::new(Semaphore::new(most as usize));
-        let reading =
-            Reading { frames: Frames::new(reader, limits), remote: Arc::clone(&remote), room, most };
+        // A server may send whatever its clients can decode. The ids of a batch make a header of megabytes.
+        let frame = limits.frame.max(MAX_FRAME);
+        let sizes = weir_wire::rocketmq::Limits { frame, header: frame, ..Default::default() };
+        let frames = Frames::new(reader, sizes, memory.responses.share());
+        let reading = Reading { frames, remote: Arc::clone(&remote), prefetch: memory.prefetch.share() };
         Ok((remote, reading))
     }
 
     /// The same for weir's own requests alone: whatever else the server sends is passed over.
     pub(super) async fn alone(address: &str, limits: &Limits) -> io::Result<Own> {
-        let (remote, mut reading) = Self::connect(address, limits).await?;
+        // It has its own budgets, because clients that have exhausted theirs depend on it.
+        let (remote, mut reading) = Self::connect(address, limits, &limits.memory()).await?;
         let reads = tokio::spawn(async move { while let Ok(Some(_)) = reading.next().await {} });
         Ok(Own { remote, reads: reads.abort_handle() })
     }
@@ -215,17 +178,17 @@ impl Remote {
 
     /// Sends a request and waits so long for its response. Its number must not be that of another one under way.
     pub(super) async fn ask(&self, request: &Frame, patience: Duration) -> Result<Response, Unanswered> {
-        let sent = timeout(patience, self.send(request, true)).await.unwrap_or(Err(Unanswered::Late));
+        let sent = timeout(patience, self.send(request, false)).await.unwrap_or(Err(Unanswered::Late));
         sent?.response(patience).await
     }
 
-    /// Sends a request. Responses that take no room are for whoever sends several requests before it looks at the first
-    /// response, and bounds them itself: the room might be taken by those that came, and the next one wait for it.
-    pub(super) async fn send(&self, request: &Frame, takes_room: bool) -> Result<Asked<'_>, Unanswered> {
+    /// Sends a request. The response to a speculative request is dropped if it is large or memory is short, so it never
+    /// takes the memory that another response is waiting for.
+    pub(super) async fn send(&self, request: &Frame, is_speculative: bool) -> Result<Asked<'_>, Unanswered> {
         let mut head = BytesMut::new();
         encode_head(request, request.body.len(), &mut head)?;
         let (tell, told) = oneshot::channel();
-        self.asked.lock().insert(request.opaque, Waiting { tell, takes_room });
+        self.asked.lock().insert(request.opaque, Waiting { tell, is_speculative });
         let asked = Asked { remote: self, opaque: request.opaque, told };
         self.outbox.send(Outgoing { head: head.freeze(), body: request.body.clone() }).await?;
         Ok(asked)
@@ -273,25 +236,29 @@ impl Drop for Own {
 impl Reading {
     /// The next frame that nobody here waited for, as it came; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Ended> {
-        while let Some(bytes) = self.frames.next().await? {
-            let Some(frame) = self.frames.read(&bytes).filter(Frame::is_response) else {
-                return Ok(Some(bytes));
+        while let Some(raw) = self.frames.next().await? {
+            let Some(mut frame) = self.frames.read(&raw.bytes).filter(Frame::is_response) else {
+                return Ok(Some(raw.into_bytes()));
             };
             let Some(waiting) = self.remote.asked.lock().remove(&frame.opaque) else {
                 // What was asked here concerns no client, though whoever asked has given up.
                 if frame.opaque < 0 {
                     continue;
                 }
-                return Ok(Some(bytes));
+                return Ok(Some(raw.into_bytes()));
             };
-            let mut room = None;
-            if waiting.takes_room {
-                let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX).clamp(1, self.most);
-                let permits = Arc::clone(&self.room).acquire_many_owned(size).await;
-                room = Some(permits.expect("the semaphore is never closed"));
+            let (size, mut reservation) = (raw.bytes.len(), raw.reservation);
+            if waiting.is_speculative && reservation.is_some() {
+                reservation = self.prefetch.try_reserve(size).filter(|_| size <= MAX_PREFETCH_BYTES);
+                if reservation.is_none() {
+                    continue;
+                }
+            }
+            if let Some(reservation) = reservation {
+                frame.body = attach(frame.body, reservation);
             }
             // The same.
-            let _ = waiting.tell.send(Response { frame, _room: room });
+            let _ = waiting.tell.send(Response { frame });
         }
         Ok(None)
     }

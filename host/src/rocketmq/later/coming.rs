@@ -16,7 +16,7 @@ use weir_broker::queues::{Queue, QueueEntry};
 use weir_extension::ClassName;
 use weir_filter::Worker;
 use weir_gateway::rocketmq::judging::Fate;
-use weir_gateway::rocketmq::marks::{CLASS, JUDGED_IN, RETRY, unmarked};
+use weir_gateway::rocketmq::marks::{CLASS, GATEWAY_RETRY_TOPIC, JUDGED_IN, RETRY, origin, unmarked};
 use weir_wire::rocketmq::{Message, properties};
 
 use super::super::Service;
@@ -29,26 +29,40 @@ use super::{GROUP, Subscriber, TOPIC, anew, encoded, now, timed};
 const CHUNK: usize = 256;
 const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
-/// How many messages may be on their way out.
+/// How many messages of one level may be on their way out, and how many bytes of them before the last one.
 const MAX_OUT: usize = 1_024;
+const MAX_OUT_BYTES: usize = 4 * 1024 * 1024;
 
 /// After a failure of the store.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Messages on their way out, in order: the offset of each, and the task that says whether it has arrived.
+/// Messages on their way out, in order: the offset and size of each, and the task that says whether it has arrived.
 #[derive(Default)]
-struct Out(VecDeque<(u64, JoinHandle<bool>)>);
+struct Out {
+    messages: VecDeque<(u64, usize, JoinHandle<bool>)>,
+    bytes: usize,
+}
 
 impl Out {
+    fn push(&mut self, offset: u64, size: usize, task: JoinHandle<bool>) {
+        self.messages.push_back((offset, size, task));
+        self.bytes += size;
+    }
+
+    fn is_full(&self) -> bool {
+        self.messages.len() >= MAX_OUT || self.bytes >= MAX_OUT_BYTES
+    }
+
     /// Waits until the first one has arrived, or was given up; for ever, if there is none.
     async fn first(&mut self) -> bool {
-        let Some((_, task)) = self.0.front_mut() else { return pending().await };
+        let Some((_, size, task)) = self.messages.front_mut() else { return pending().await };
         let arrived = task.await.unwrap_or_else(|panicked| {
             error!(%panicked, "a delayed message is lost");
             true
         });
         if arrived {
-            self.0.pop_front();
+            self.bytes -= *size;
+            self.messages.pop_front();
         }
         arrived
     }
@@ -64,7 +78,7 @@ pub(super) async fn come_out(service: Arc<Service>, waiting: Arc<Queue>, delay: 
     let mut next = service.queues.offset(GROUP, &waiting).unwrap_or(0);
     let (mut read, mut out) = (VecDeque::new(), Out::default());
     let reached = |next: u64, out: &Out| {
-        let reached = out.0.front().map_or(next, |(offset, _)| *offset);
+        let reached = out.messages.front().map_or(next, |(offset, ..)| *offset);
         if let Err(error) = service.queues.commit(GROUP, &waiting, reached) {
             warn!(%error, "what has come out is not written down");
         }
@@ -82,7 +96,7 @@ pub(super) async fn come_out(service: Arc<Service>, waiting: Arc<Queue>, delay: 
         let until =
             |first| Duration::from_millis(u64::try_from(due(first).saturating_sub(now())).unwrap_or(0));
         let pause = if failed { Some(FAILURE_PAUSE) } else { read.front().map(until) };
-        let full = out.0.len() >= MAX_OUT;
+        let full = out.is_full();
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
@@ -96,14 +110,14 @@ pub(super) async fn come_out(service: Arc<Service>, waiting: Arc<Queue>, delay: 
         let moment = now();
         while let Some(entry) = read.pop_front_if(|entry| due(entry) <= moment) {
             next = entry.offset + 1;
-            out.0.push_back((entry.offset, service.release(entry)));
-            if out.0.len() >= MAX_OUT {
+            out.push(entry.offset, entry.bytes.len(), service.release(entry));
+            if out.is_full() {
                 break;
             }
         }
     }
     // Those that have arrived need not come again.
-    while !out.0.is_empty() && out.first().await {}
+    while !out.messages.is_empty() && out.first().await {}
     reached(next, &out);
 }
 
@@ -131,7 +145,8 @@ impl Service {
                 }
             };
         }
-        if properties::get(text, JUDGED_IN).is_some() {
+        let is_for_gateway = message.is_some_and(|message| message.topic == GATEWAY_RETRY_TOPIC);
+        if properties::get(text, JUDGED_IN).is_some() && !is_for_gateway {
             return tokio::spawn(async move {
                 loop {
                     match service.judge_again(entry.clone()).await {
@@ -221,7 +236,10 @@ impl Service {
             return self.set_aside(group, vec![self.postpone(of, &bytes)?]).await.map(|()| None);
         };
         let judged = self.judged(Worker::judge_turn_again, chain, topic, vec![entry]).await?;
-        let aside = match judged.map(|(_, fates)| fates.into_iter().next()) {
+        if let (Ok(judged), Some(origin)) = (&judged, origin(message.properties)) {
+            self.record(topic, group, &judged.verdicts, message.store_host, [origin]);
+        }
+        let aside = match judged.map(|judged| judged.fates.into_iter().next()) {
             Ok(Some(Fate::Wanted)) => {
                 let properties = unmarked(message.properties);
                 return anew(&message, message.topic, &properties, message.reconsume_times).map(Some);
@@ -229,6 +247,7 @@ impl Service {
             Ok(Some(Fate::Unwanted) | None) => return Ok(None),
             Ok(Some(Fate::Broke(failure))) => self.withhold(of, &bytes, &failure)?,
             Ok(Some(Fate::Later(delay))) => self.put_off(of, &bytes, delay)?,
+            Ok(Some(Fate::Unreadable(reason))) => Self::dead_letter(of, &bytes, &reason)?,
             Ok(Some(Fate::Unreached)) => self.postpone(of, &bytes)?,
             Err(paused) => self.put_off(of, &bytes, paused.retry_after)?,
         };

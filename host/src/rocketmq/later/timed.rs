@@ -20,7 +20,7 @@ const WANTED: [&str; 3] = ["TIMER_DELAY_SEC", "TIMER_DELAY_MS", "TIMER_DELIVER_M
 const TAKE_BACK: &str = "TIMER_DEL_UNIQKEY";
 
 /// Of a message that waits: its time, in milliseconds since 1970.
-const DUE: &str = "WEIR_DUE";
+pub(in super::super) const DUE: &str = "WEIR_DUE";
 
 /// The longest time. RocketMQ: `timerMaxDelaySec`.
 const LONGEST: Duration = Duration::from_secs(3 * 24 * 3600);

@@ -45,6 +45,8 @@ numbers! {
         UpdateConsumerOffset = 15,
         /// A topic with so many queues.
         UpdateAndCreateTopic = 17,
+        /// The configuration of all topics.
+        GetAllTopicConfig = 21,
         /// What a broker is, and is at.
         GetBrokerRuntimeInfo = 28,
         /// The offset at a time.
@@ -75,6 +77,8 @@ numbers! {
         UnlockBatchMq = 42,
         /// Whether an expression can be used.
         CheckClientConfig = 46,
+        /// Deletes a key-value setting of a name server.
+        DeleteKvConfig = 102,
         /// From a broker: its topics and filter servers.
         RegisterBroker = 103,
         /// From a broker that ends.
@@ -83,12 +87,18 @@ numbers! {
         GetRouteInfoByTopic = 105,
         /// All brokers.
         GetBrokerClusterInfo = 106,
+        /// The configuration of all consumer groups.
+        GetAllSubscriptionGroupConfig = 201,
         /// The ends of a topic's queues.
         GetTopicStatsInfo = 202,
         /// The members of a group with their connections, and how they share messages.
         GetConsumerConnectionList = 203,
+        /// The connections of a producer group.
+        GetProducerConnectionList = 204,
         /// All topics.
         GetAllTopicListFromNameServer = 206,
+        /// Deletes a consumer group.
+        DeleteSubscriptionGroup = 207,
         /// How far a group has come, queue by queue.
         GetConsumeStats = 208,
         /// A topic goes, at its broker.
@@ -99,20 +109,36 @@ numbers! {
         ResetConsumerClientOffset = 220,
         /// A group is to go on from a time.
         InvokeBrokerToResetOffset = 222,
+        /// The topics of a cluster.
+        GetTopicsByCluster = 224,
         /// The groups of a topic.
         QueryTopicConsumeByWho = 300,
         /// From a filter server to its broker.
         RegisterFilterServer = 301,
         /// From a consumer to a filter server: its filter.
         RegisterMessageFilterClass = 302,
+        /// The system topics that a name server knows.
+        GetSystemTopicListFromNameServer = 304,
+        /// The system topics of a broker.
+        GetSystemTopicListFromBroker = 305,
         /// From a server: what a consumer is at, its subscriptions included.
         GetConsumerRunningInfo = 307,
         /// A message; its header has names of one letter.
         SendMessageV2 = 310,
+        /// One traffic statistic over the last minute, hour and day.
+        ViewBrokerStatsData = 315,
         /// Several messages; its header is that of `SendMessageV2`.
         SendBatchMessage = 320,
+        /// The connections of all producer groups.
+        GetAllProducerInfo = 328,
+        /// The topics in which a group has offsets.
+        QueryTopicsByConsumer = 343,
+        /// A group's subscription to one topic.
+        QuerySubscriptionByConsumer = 345,
         /// How many queues a topic has, and the like.
         GetTopicConfig = 351,
+        /// The configuration of one consumer group.
+        GetSubscriptionGroupConfig = 352,
         /// `PullMessage` of the lite pull consumer of 5.x.
         LitePullMessage = 361,
     }

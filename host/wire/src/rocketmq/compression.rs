@@ -4,13 +4,13 @@
 
 use std::io::{self, Read, Write};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use flate2::Compression;
-use flate2::read::ZlibDecoder;
+use flate2::bufread::ZlibDecoder;
 use flate2::write::ZlibEncoder;
 use lz4_flex::frame::FrameDecoder;
 
-use super::message::{Message, SYS_FLAG_AT, sys_flag};
+use super::message::{MAX_BODY, sys_flag};
 
 /// The level that producers pack with unless they are told otherwise.
 const ZLIB_LEVEL: u32 = 5;
@@ -47,45 +47,63 @@ pub fn decompress(flags: i32, body: &Bytes, limit: usize) -> Result<Bytes, Compr
     if flags & sys_flag::COMPRESSED == 0 {
         return Ok(body.clone());
     }
-    match (flags & sys_flag::COMPRESSION_TYPE) >> 8 {
-        0 | 3 => read(ZlibDecoder::new(&body[..]), "zlib", limit),
-        1 => read(FrameDecoder::new(&body[..]), "LZ4", limit),
-        2 => {
-            let decoder = zstd::stream::read::Decoder::with_buffer(&body[..]);
-            let decoder = decoder.map_err(|source| CompressionError::Corrupt { codec: "zstd", source })?;
-            read(decoder, "zstd", limit)
-        }
-        other => Err(CompressionError::Unknown(other)),
-    }
-}
-
-/// A stored message as clients before 5.0 can read it: they know zlib alone. `None` if it is that already, or is not
-/// packed, or cannot be unpacked to at most `limit` bytes.
-pub fn for_old_clients(stored: &Bytes, limit: usize) -> Option<Bytes> {
-    let flags = stored.get(SYS_FLAG_AT..)?.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))?;
-    let is_new = matches!((flags & sys_flag::COMPRESSION_TYPE) >> 8, 1 | 2);
-    if flags & sys_flag::COMPRESSED == 0 || !is_new {
-        return None;
-    }
-    let message = Message::decode(&mut &stored[..]).ok()?;
-    let body = decompress(flags, &stored.slice_ref(message.body), limit).ok()?;
-    let sys_flag = flags & !(sys_flag::COMPRESSED | sys_flag::COMPRESSION_TYPE);
-    let message = Message { sys_flag, body: &body, ..message };
-    let mut out = BytesMut::with_capacity(message.encoded_len());
-    message.encode(&mut out).ok()?;
-    Some(out.freeze())
-}
-
-fn read(decoder: impl Read, codec: &'static str, limit: usize) -> Result<Bytes, CompressionError> {
+    let (decoder, codec) = decoder(flags, body)?;
     let mut unpacked = Vec::new();
     // One byte more than is taken shows that there is more.
-    let end = limit as u64 + 1;
-    let read = decoder.take(end).read_to_end(&mut unpacked);
+    let read = decoder.take(limit as u64 + 1).read_to_end(&mut unpacked);
     read.map_err(|source| CompressionError::Corrupt { codec, source })?;
     if unpacked.len() > limit {
         return Err(CompressionError::TooLarge { limit });
     }
     Ok(unpacked.into())
+}
+
+/// Checks that a compressed body can be decompressed, as far as its first `limit` bytes. Keeps none of them.
+///
+/// # Errors
+/// When the codec is unknown or the body is corrupt.
+pub fn verify(flags: i32, body: &[u8], limit: usize) -> Result<(), CompressionError> {
+    let (decoder, codec) = decoder(flags, body)?;
+    let copied = io::copy(&mut decoder.take(limit as u64), &mut io::sink());
+    copied.map(drop).map_err(|source| CompressionError::Corrupt { codec, source })
+}
+
+/// Converts a compressed body for a client that knows only zlib. Returns the new body and whether it is compressed: that
+/// is done only if it would exceed [`MAX_BODY`] otherwise. A result that still does is cut off just beyond that size.
+pub(super) fn to_plain_or_zlib(
+    flags: i32,
+    body: &[u8],
+    limit: usize,
+) -> Result<(Vec<u8>, bool), CompressionError> {
+    const TOO_LARGE: u64 = MAX_BODY as u64 + 1;
+    let (decoder, codec) = decoder(flags, body)?;
+    let corrupt = |source| CompressionError::Corrupt { codec, source };
+    let mut decoder = decoder.take(limit as u64 + 1);
+    let mut body = Vec::new();
+    (&mut decoder).take(TOO_LARGE).read_to_end(&mut body).map_err(corrupt)?;
+    let is_compressed = body.len() > MAX_BODY;
+    if is_compressed {
+        let plain = io::Cursor::new(std::mem::take(&mut body)).chain(&mut decoder);
+        let encoder = flate2::read::ZlibEncoder::new(plain, Compression::new(ZLIB_LEVEL));
+        encoder.take(TOO_LARGE).read_to_end(&mut body).map_err(corrupt)?;
+    }
+    if decoder.limit() == 0 {
+        return Err(CompressionError::TooLarge { limit });
+    }
+    Ok((body, is_compressed))
+}
+
+/// A reader of the decompressed body, and the name of its codec.
+fn decoder(flags: i32, body: &[u8]) -> Result<(Box<dyn Read + '_>, &'static str), CompressionError> {
+    match (flags & sys_flag::COMPRESSION_TYPE) >> 8 {
+        0 | 3 => Ok((Box::new(ZlibDecoder::new(body)), "zlib")),
+        1 => Ok((Box::new(FrameDecoder::new(body)), "LZ4")),
+        2 => match zstd::stream::read::Decoder::with_buffer(body) {
+            Ok(decoder) => Ok((Box::new(decoder), "zstd")),
+            Err(source) => Err(CompressionError::Corrupt { codec: "zstd", source }),
+        },
+        other => Err(CompressionError::Unknown(other)),
+    }
 }
 
 /// Packs a body with zlib, which every client reads.
@@ -122,40 +140,19 @@ mod tests {
     }
 
     #[test]
-    fn what_old_clients_cannot_unpack_is_unpacked_for_them() {
-        let body = Bytes::from("a weir ".repeat(1000));
-        let host = "127.0.0.1:1".parse().unwrap();
-        let stored = |sys_flag: i32, body: &[u8]| {
-            let message = Message {
-                queue_id: 3,
-                flag: 4,
-                queue_offset: 5,
-                physical_offset: 6,
-                sys_flag,
-                born_timestamp: 7,
-                born_host: host,
-                store_timestamp: 8,
-                store_host: host,
-                reconsume_times: 9,
-                prepared_transaction_offset: 0,
-                body,
-                topic: "T",
-                properties: "a\u{1}1\u{2}",
-            };
-            let mut out = BytesMut::new();
-            message.encode(&mut out).unwrap();
-            out.freeze()
-        };
-        let plain = stored(0, &body);
-        let zstd = zstd::bulk::compress(&body, 3).unwrap();
-        for packed in [stored(PACKED | 0x100, &lz4(&body)), stored(PACKED | 0x200, &zstd)] {
-            assert_eq!(for_old_clients(&packed, 7000).unwrap(), plain);
-            assert_eq!(for_old_clients(&packed, 6999), None);
+    fn corrupt_and_truncated_bodies_fail_verification() {
+        let body: Vec<u8> = (0..5_000_u32).flat_map(u32::to_be_bytes).collect();
+        let zstd = Bytes::from(zstd::bulk::compress(&body, 3).unwrap());
+        for (flags, packed) in
+            [(PACKED, compress(&body)), (PACKED | 0x100, lz4(&body)), (PACKED | 0x200, zstd)]
+        {
+            assert!(verify(flags, &packed, usize::MAX).is_ok(), "{flags:#x}");
+            assert!(verify(flags, &packed, 100).is_ok(), "{flags:#x}: the limit only ends the check");
+            for bad in [&packed[..packed.len() / 2], b"not compressed"] {
+                let error = verify(flags, bad, usize::MAX).unwrap_err();
+                assert!(matches!(error, CompressionError::Corrupt { .. }), "{flags:#x}: {error:?}");
+            }
         }
-        for readable in [plain, stored(PACKED, &compress(&body)), stored(PACKED | 0x300, &compress(&body))] {
-            assert_eq!(for_old_clients(&readable, 7000), None);
-        }
-        assert_eq!(for_old_clients(&Bytes::from_static(b"short"), 7000), None);
     }
 
     #[test]

@@ -5,9 +5,11 @@
 //!
 //! Source: RocketMQ's `…RequestHeader` and `…ResponseHeader` classes of 4.2.0.
 
+mod admin;
 mod pull;
 mod send;
 
+pub use admin::{Cluster, DeleteGroup, NamedGroup, ProducerGroup, ViewStats};
 pub use pull::{PullMessage, PullResult};
 pub use send::{SendMessage, SendResult};
 
@@ -87,6 +89,8 @@ header! {
         queue_id: i32 = "queueId",
         /// In milliseconds since 1970.
         timestamp: i64 = "timestamp",
+        /// From 5.x: `LOWER` for the first message at or after the time, `UPPER` for the last one at or before it.
+        boundary_type: Option<String> = "boundaryType",
     }
 }
 
@@ -117,6 +121,12 @@ header! {
         begin_timestamp: i64 = "beginTimestamp",
         /// … and until then.
         end_timestamp: i64 = "endTimestamp",
+        /// The key is a producer's message id, and all its copies are wanted whatever `max_num` is.
+        is_unique_key: Option<bool> = "_UNIQUE_KEY_QUERY",
+        /// From 5.4: what the key is compared with: `K` keys, `U` the producer's message id, `T` the tag.
+        index_type: Option<String> = "indexType",
+        /// From 5.4: continues an earlier query.
+        last_key: Option<String> = "lastKey",
     }
 }
 
@@ -151,6 +161,8 @@ header! {
         consumer_group: String = "consumerGroup",
         /// The topic; without one, all that the group has an offset of.
         topic: Option<String> = "topic",
+        /// From 5.x: topics separated by `;`. Takes precedence over `topic`.
+        topic_list: Option<String> = "topicList",
     }
 }
 
@@ -165,6 +177,10 @@ header! {
         timestamp: i64 = "timestamp",
         /// Whether the group may go on from there if it has not come so far yet.
         is_force: bool = "isForce",
+        /// From 5.x: the only queue to reset; negative for all.
+        queue_id: Option<i32> = "queueId",
+        /// From 5.x: the offset in that queue, instead of a time; −1 for none.
+        offset: Option<i64> = "offset",
     }
 }
 
@@ -183,6 +199,8 @@ header! {
         consumer_group: String = "consumerGroup",
         /// The client.
         client_id: String = "clientId",
+        /// Whether the client is to include a thread dump.
+        jstack_enable: Option<bool> = "jstackEnable",
     }
 }
 
@@ -237,6 +255,14 @@ header! {
         write_queue_nums: i32 = "writeQueueNums",
         /// What may be done: 4 read, 2 write, 1 serve as a model for others.
         perm: i32 = "perm",
+        /// `SINGLE_TAG` or `MULTI_TAG`.
+        topic_filter_type: Option<String> = "topicFilterType",
+        /// Flags for unit deployments.
+        topic_sys_flag: Option<i32> = "topicSysFlag",
+        /// Whether routes keep the topic's queues while their broker is down.
+        order: Option<bool> = "order",
+        /// From 5.x: changes of attributes, as in `+a=b,-c`.
+        attributes: Option<String> = "attributes",
     }
 }
 

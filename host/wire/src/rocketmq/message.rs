@@ -35,12 +35,14 @@ pub const MAX_TOPIC: usize = i8::MAX as usize;
 pub const MAX_BODY: usize = 4 * 1024 * 1024;
 
 /// Where the flags lie in a message's bytes.
-pub(super) const SYS_FLAG_AT: usize = 36;
+const SYS_FLAG_AT: usize = 36;
 
 /// What a message is beside its content.
 pub mod sys_flag {
     /// The body is packed.
     pub const COMPRESSED: i32 = 0x1;
+    /// The topic allows several tags. No client acts on it.
+    pub const MULTI_TAGS: i32 = 0x2;
     /// Which part of a transaction it is: 0 none, 4 prepared, 8 committed, 12 rolled back.
     pub const TRANSACTION: i32 = 0xc;
     /// The host that it was born on has an address of 16 bytes.
@@ -259,6 +261,14 @@ impl<'a> Message<'a> {
         bytes.get(Self::QUEUE_OFFSET_AT..)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
     }
 
+    /// The id in a message's bytes, without reading the rest; `None` if they are cut short.
+    pub fn id_of(bytes: &[u8]) -> Option<MessageId> {
+        let physical_offset = Reader(bytes.get(Self::QUEUE_OFFSET_AT + 8..)?).i64("physical offset").ok()?;
+        let is_v6 = Self::sys_flag_of(bytes)? & sys_flag::STORE_HOST_V6 != 0;
+        let mut rest = Reader(bytes.get(Self::store_timestamp_at(bytes)? + 8..)?);
+        Some(MessageId { store_host: rest.host(is_v6, "store host").ok()?, physical_offset })
+    }
+
     /// The time of storing in a message's bytes, without reading the rest; `None` if they are cut short.
     pub fn store_timestamp_of(bytes: &[u8]) -> Option<i64> {
         let at = Self::store_timestamp_at(bytes)?;
@@ -304,7 +314,7 @@ impl<'a> Message<'a> {
         Some((rest.bytes(length, "body").ok()?, rest))
     }
 
-    fn sys_flag_of(bytes: &[u8]) -> Option<i32> {
+    pub(super) fn sys_flag_of(bytes: &[u8]) -> Option<i32> {
         bytes.get(SYS_FLAG_AT..)?.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
     }
 

@@ -22,6 +22,12 @@ pub const UNIQUE_KEY: &str = "UNIQ_KEY";
 pub const DELAY: &str = "DELAY";
 /// Of a message whose sender waits for a reply: its client.
 pub const REPLY_TO: &str = "REPLY_TO_CLIENT";
+/// `true` on the half message of a transaction.
+pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
+/// The region of the broker that stored a message. Consumers need it for message traces.
+pub const REGION: &str = "MSG_REGION";
+/// Whether consumers may trace a message.
+pub const TRACE_ON: &str = "TRACE_ON";
 /// Of a message that comes again: the topic that it was sent to.
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
 /// Of a message that comes again: the id that it had first.

@@ -105,7 +105,7 @@ impl Setting {
         };
         let chain = self.filters.chain("T", group, None).unwrap();
         let judged = judge(&self.workers, Worker::judge_turn, chain, batch).await.unwrap();
-        judged.ok().and_then(|(_, fates)| fates.into_iter().next())
+        judged.ok().and_then(|judged| judged.fates.into_iter().next())
     }
 
     fn let_go(&self) {

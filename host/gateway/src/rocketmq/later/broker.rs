@@ -16,8 +16,7 @@ use weir_wire::rocketmq::{Fields, Frame, Message, RequestCode, ResponseCode, pro
 
 use super::Subscriber;
 use crate::rocketmq::doors::Door;
-use crate::rocketmq::marks::{self, RETRY};
-use crate::rocketmq::pull::GROUP;
+use crate::rocketmq::marks::{self, GATEWAY_GROUP as GROUP, RETRY};
 use crate::rocketmq::remote::{Remote, Unanswered};
 
 /// Of a message that a filter is to be asked about again: whose filter.
@@ -62,7 +61,7 @@ impl NotTaken {
 }
 
 fn waiting_topic() -> String {
-    format!("{RETRY}{GROUP}")
+    marks::GATEWAY_RETRY_TOPIC.to_owned()
 }
 
 impl Door {
@@ -74,7 +73,7 @@ impl Door {
         text: &str,
         level: usize,
     ) -> Result<(), NotTaken> {
-        let mut text = marks::with(&marks::judged_in(text, of.topic), FOR, of.group);
+        let mut text = marks::with(&marks::judged_in(text, of.topic, message.physical_offset), FOR, of.group);
         text = marks::with(&text, properties::DELAY, &level.to_string());
         text = marks::named(&text, of.class.map(weir_extension::ClassName::as_str));
         if properties::get(&text, properties::RETRY_TOPIC).is_none() {
@@ -210,6 +209,7 @@ pub(super) async fn pull(remote: &Remote, at: i64) -> Result<Frame, Unanswered> 
         subscription: Some("*".to_owned()),
         sub_version: 0,
         expression_type: Some("TAG".to_owned()),
+        max_msg_bytes: None,
     };
     // Brokers answer up to five seconds later than they are asked to.
     ask(remote, RequestCode::PullMessage, fields.write(), Bytes::new(), SUSPEND + 2 * PATIENCE).await

@@ -1,7 +1,8 @@
 use std::future::Future;
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use weir_wire::rocketmq::Decoder;
 use weir_wire::rocketmq::frame::encode;
 
 use super::*;
@@ -15,7 +16,9 @@ fn limits() -> Limits {
         frame: 1 << 20,
         filter: 64 << 10,
         pending_output: 1 << 20,
+        pending_requests: 1 << 10,
         pending_deliveries: 1 << 10,
+        all_deliveries: 1 << 20,
         largest_unpacked: 1 << 20,
         idle: PATIENCE,
     }
@@ -38,7 +41,7 @@ async fn connected<S: Future<Output = ()> + Send + 'static>(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move { server(listener.accept().await.unwrap().0).await });
-    Remote::connect(&address, &limits()).await.unwrap()
+    Remote::connect(&address, &limits(), &limits().memory()).await.unwrap()
 }
 
 /// Reads so many requests off a socket.
@@ -63,7 +66,7 @@ async fn responses_find_who_asked_and_the_rest_is_passed_on() {
         for request in asked.iter().rev() {
             let response = request.response(weir_wire::rocketmq::ResponseCode::Success, None);
             // Larger than what may be looked at: one at a time.
-            let response = Frame { body: vec![0; 4096].into(), ..response };
+            let response = Frame { body: vec![0; 64 << 10].into(), ..response };
             socket.write_all(&bytes(&response)).await.unwrap();
         }
         let _open = requests(&mut socket, 1).await;

@@ -27,6 +27,8 @@ header! {
         sub_version: i64 = "subVersion",
         /// What the expression is: `TAG`, which it is without saying so, or `SQL92`.
         expression_type: Option<String> = "expressionType",
+        /// From 5.x: how many bytes at most. The first message is sent whatever its size.
+        max_msg_bytes: Option<i32> = "maxMsgBytes",
     }
 }
 
@@ -48,6 +50,11 @@ impl PullMessage {
     /// Whether its flags have one of these.
     pub fn has(&self, flag: i32) -> bool {
         self.sys_flag & flag != 0
+    }
+
+    /// The size limit of the response: the client's, but no more than the server's `limit`.
+    pub fn max_bytes(&self, limit: usize) -> usize {
+        self.max_msg_bytes.map_or(limit, |bytes| usize::try_from(bytes).unwrap_or(0).min(limit))
     }
 }
 

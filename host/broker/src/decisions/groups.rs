@@ -1,0 +1,125 @@
+//! Decision log for RocketMQ groups.
+//!
+//! A message is known by its physical offset, which is consecutive within a queue of the embedded broker.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use weir_filter::{FilterVersion, Outcome, TopicName, Worker};
+use weir_store::{MessagePlace, Position};
+
+use super::{Book, Decision, OutcomeKind, Page};
+use crate::error::BrokerError;
+use crate::subscription::Indexes;
+use crate::topic::Engine;
+
+/// The most pairs of group and topic with a log.
+const MAX_LOGS: usize = 10_000;
+
+/// The most decisions about one message that are returned.
+const MAX_FOUND: usize = 32;
+
+/// The decisions about one batch of messages.
+pub struct GroupBatch {
+    filters: Arc<[FilterVersion]>,
+    evaluated: Page,
+    /// One for each message that could not be evaluated.
+    unreadable: Vec<Page>,
+}
+
+impl GroupBatch {
+    /// An empty batch of this chain.
+    pub fn new(filters: &Arc<[FilterVersion]>) -> Self {
+        Self { filters: Arc::clone(filters), evaluated: Page::new(filters), unreadable: Vec::new() }
+    }
+
+    /// Adds a message with its outcome and the index of the filter that decided it.
+    pub fn push(&mut self, physical_offset: i64, outcome: &Outcome, by: u8) {
+        self.evaluated.entry(place(physical_offset).position, &Indexes::All, 1);
+        self.evaluated.outcome(outcome, by);
+    }
+
+    /// Adds a message that no filter could evaluate.
+    pub fn push_unreadable(&mut self, physical_offset: i64, outcome: OutcomeKind, reason: Arc<str>) {
+        let position = place(physical_offset).position;
+        self.unreadable.push(Page::unreadable(&self.filters, position, &Indexes::All, 1, outcome, reason));
+    }
+
+    /// The decision about one of its messages.
+    pub fn find(&self, physical_offset: i64) -> Option<Decision> {
+        self.unreadable.iter().chain([&self.evaluated]).find_map(|page| page.find(place(physical_offset)))
+    }
+}
+
+/// The recent decisions of all groups.
+pub struct GroupDecisions {
+    engine: Arc<Engine>,
+    /// By group and topic.
+    logs: Mutex<HashMap<(String, String), Arc<Book>>>,
+}
+
+impl GroupDecisions {
+    pub(crate) fn new(engine: Arc<Engine>) -> Self {
+        Self { engine, logs: Mutex::default() }
+    }
+
+    /// Whether any trace is open.
+    pub fn is_traced(&self) -> bool {
+        self.engine.decisions.traces.is_followed()
+    }
+
+    /// Sends decisions to the open traces. `id` gives the message id for a physical offset.
+    pub fn trace(&self, topic: &str, group: &str, batch: &GroupBatch, id: &dyn Fn(i64) -> String) {
+        if !self.is_traced() {
+            return;
+        }
+        // Every name that a RocketMQ broker accepts is also a valid local name.
+        let Ok(topic) = TopicName::new(topic) else { return };
+        let id = |place: MessagePlace| Some(id(place.position.entry.cast_signed()));
+        for pages in [std::slice::from_ref(&batch.evaluated), &batch.unreadable] {
+            self.engine.decisions.traces.tell_with_ids(&topic, group, pages, &id);
+        }
+    }
+
+    /// Adds decisions to the log of a group on a topic.
+    pub fn keep(&self, topic: &str, group: &str, batch: GroupBatch) {
+        let decisions = &self.engine.decisions;
+        let key = (group.to_owned(), topic.to_owned());
+        let mut logs = self.logs.lock();
+        if logs.len() >= MAX_LOGS && !logs.contains_key(&key) {
+            // Groups that are still active start new logs.
+            logs.clear();
+        }
+        let log = Arc::clone(logs.entry(key).or_insert_with(|| decisions.book()));
+        drop(logs);
+        let pages = batch.unreadable.into_iter().chain([batch.evaluated]);
+        decisions.keep(&log, pages.filter(|page| !page.is_empty()));
+    }
+
+    /// The decisions about a message, newest first, and the time of the oldest decision in the log.
+    pub fn find(&self, topic: &str, group: &str, physical_offset: i64) -> (Vec<Decision>, Option<u64>) {
+        let log = self.logs.lock().get(&(group.to_owned(), topic.to_owned())).cloned();
+        log.map(|log| (log.find(place(physical_offset), MAX_FOUND), log.since())).unwrap_or_default()
+    }
+
+    /// Drops the logs of a group.
+    pub fn forget(&self, group: &str) {
+        self.logs.lock().retain(|(name, _), _| name != group);
+    }
+
+    /// Runs a dry-run evaluation on a thread of its own.
+    ///
+    /// # Errors
+    /// When it takes too long, or no thread is available.
+    pub async fn dry_run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Worker) -> T + Send + 'static,
+    ) -> Result<T, BrokerError> {
+        self.engine.inspections.run(|worker| Ok(work(worker))).await
+    }
+}
+
+fn place(physical_offset: i64) -> MessagePlace {
+    MessagePlace { position: Position { ledger: 0, entry: physical_offset.cast_unsigned() }, index: 0 }
+}

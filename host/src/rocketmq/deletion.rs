@@ -1,0 +1,70 @@
+//! Deletion of topics and groups. The requests carry no token, so they are accepted from loopback addresses only.
+
+use std::sync::Arc;
+
+use tracing::info;
+use weir_broker::BrokerError;
+use weir_broker::queues::check_group_name;
+use weir_gateway::rocketmq::marks::RETRY;
+use weir_wire::rocketmq::Frame;
+use weir_wire::rocketmq::header::{DeleteGroup, Header, Topic};
+
+use super::connection::{Answer, Peer};
+use super::errors::{Fault, Refused};
+use super::later::{self, DEAD};
+use super::offsets::blocking;
+
+impl Peer {
+    /// Deletes a topic with its messages (215).
+    pub(super) async fn delete_topic(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let Topic { topic } = Topic::read(&frame.fields)?;
+        self.check_loopback("topics")?;
+        if topic == later::TOPIC {
+            let remark = format!("{topic} holds what waits for its time, of all topics");
+            return Err(Refused::new(Fault::Forbidden, remark));
+        }
+        match self.service.queues.delete(&topic).await {
+            Ok(()) => info!(topic, by = %self.remote, "topic deleted"),
+            // Tools delete both topics with each group, and stop at the first error.
+            Err(BrokerError::TopicNotFound(_)) if topic.starts_with(RETRY) || topic.starts_with(DEAD) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(Answer::done())
+    }
+
+    /// Deletes a group's class filters and subscriptions, and its offsets if the request says so (207).
+    ///
+    /// As in RocketMQ, members that are still connected create the group again.
+    pub(super) async fn delete_group(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let DeleteGroup { group_name: group, clean_offset, remove_offset } =
+            DeleteGroup::read(&frame.fields)?;
+        self.check_loopback("groups")?;
+        check_group_name(&group)?;
+        let with_offsets = clean_offset == Some(true) || remove_offset == Some(true);
+        let (service, name) = (Arc::clone(&self.service), group.clone());
+        let delete = move || {
+            if with_offsets {
+                service.queues.delete_offsets(&name)?;
+            }
+            Ok(service.filters.withdraw_group(&name))
+        };
+        blocking(delete).await?.map_err(|error| {
+            Refused::new(Fault::Stopping, format!("a class filter of {group} cannot be removed: {error}"))
+        })?;
+        self.service.decisions.forget(&group);
+        self.service.traffic.forget(&group);
+        self.service.groups.delete(&group);
+        self.service.save_subscriptions().await;
+        info!(group, with_offsets, by = %self.remote, "group deleted");
+        Ok(Answer::done())
+    }
+
+    fn check_loopback(&self, what: &str) -> Result<(), Refused> {
+        if self.remote.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        let remark =
+            format!("{what} are deleted from the broker's own machine only: this request carries no token");
+        Err(Refused::new(Fault::Forbidden, remark))
+    }
+}

@@ -1,0 +1,252 @@
+//! Delivery diagnosis for one message and one group: what `weir message why` reports.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use weir_broker::queues::{Queue, QueueTopic};
+use weir_broker::{Again, BrokerError, Decision, OutcomeKind};
+use weir_extension::ClassName;
+use weir_filter::{Chain, FilterVersion, Worker};
+use weir_gateway::rocketmq::judging::evaluate;
+use weir_gateway::rocketmq::marks::RETRY;
+use weir_wire::rocketmq::{Message, MessageId, properties};
+
+use super::Service;
+use super::errors::Refused;
+use super::later::{self, DEAD, now};
+use super::offsets::blocking;
+use super::selection::{Selection, Wanted};
+use super::verdicts::batch_of;
+
+/// What is known about a message for one group.
+pub(crate) struct Diagnosis {
+    /// One of the states that Pulsar messages have, too.
+    pub(crate) state: &'static str,
+    /// The same as a sentence without its subject.
+    pub(crate) reason: String,
+    /// The classes that filter for the group now.
+    pub(crate) filters: Vec<ClassName>,
+    /// The logged decisions about the message, newest first.
+    pub(crate) decisions: Vec<Decision>,
+    /// The time of the oldest decision in the group's log, in milliseconds since 1970.
+    pub(crate) remembered_since: Option<u64>,
+    /// The result of a dry run, if one was requested.
+    pub(crate) again: Option<Again>,
+}
+
+/// Whether a text has the form of an id that a RocketMQ broker or producer gives a message.
+pub(crate) fn is_message_id(text: &str) -> bool {
+    (32..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// A stored message.
+struct Stored {
+    queue: Arc<Queue>,
+    offset: u64,
+    bytes: Bytes,
+    /// It is still in the topic of delayed messages.
+    is_delayed: bool,
+}
+
+/// What selects a group's messages.
+enum Selector {
+    Expression(Selection),
+    Class(Arc<Chain>),
+    /// The group subscribes by class and has none, for this reason.
+    Missing(String),
+    /// The group has no consumer, and no class of its own.
+    Unknown,
+}
+
+impl Service {
+    /// Diagnoses a message, given by the id that the broker or the producer gave it. With `again`, also evaluates it now.
+    ///
+    /// # Errors
+    /// When topic, group or message are not found, or the filter takes too long.
+    pub(crate) async fn diagnose(
+        &self,
+        topic: &str,
+        group: &str,
+        id: &str,
+        again: bool,
+    ) -> Result<Diagnosis, BrokerError> {
+        let queues = self.queues.topic(topic).ok_or_else(|| BrokerError::TopicNotFound(topic.to_owned()))?;
+        let stored = self.find(&queues, id).await.map_err(|refused| BrokerError::Closing(refused.remark))?;
+        let stored = stored.ok_or_else(|| {
+            BrokerError::MessageNotFound(format!("the RocketMQ topic {topic} has no stored message {id}"))
+        })?;
+        let locator = stored.queue.locator(stored.offset);
+        let (decisions, remembered_since) = self.decisions.find(topic, group, locator);
+        let selector = self.selector(topic, group);
+        let is_unknown = matches!(selector, Selector::Unknown) && remembered_since.is_none();
+        if is_unknown && !self.queues.topics_of(group).contains(topic) {
+            return Err(BrokerError::SubscriptionNotFound(format!("{group} of the RocketMQ topic {topic}")));
+        }
+        let (state, reason) = self.state(group, &stored, &selector, &decisions);
+        let filters = match &selector {
+            Selector::Class(chain) => {
+                chain.binding().filters.iter().map(|filter| filter.class.clone()).collect()
+            }
+            _ => Vec::new(),
+        };
+        let again = if again { Some(self.dry_run(topic, stored.bytes, selector).await?) } else { None };
+        Ok(Diagnosis { state, reason, filters, decisions, remembered_since, again })
+    }
+
+    async fn find(&self, topic: &QueueTopic, id: &str) -> Result<Option<Stored>, Refused> {
+        let by_offset = match id.parse::<MessageId>() {
+            Ok(id) => self.read_stored(topic, id.physical_offset).await?,
+            Err(_not_an_offset_id) => None,
+        };
+        let key = match &by_offset {
+            Some(stored) if stored.is_delayed && self.has_passed(later::GROUP, stored) => {
+                // It has moved on to its topic, or to another level.
+                let key = Message::properties_of(&stored.bytes);
+                key.and_then(|text| properties::get(text, properties::UNIQUE_KEY))
+            }
+            Some(_) => None,
+            None => Some(id),
+        };
+        let Some(key) = key else { return Ok(by_offset) };
+        let waiting = self.queues.topic(later::TOPIC).filter(|_| by_offset.is_none());
+        for place in [Some(topic), waiting.as_deref()].into_iter().flatten() {
+            if let Some(locator) = self.find_unique_key(place, key).await? {
+                return self.read_stored(topic, locator).await;
+            }
+        }
+        Ok(by_offset)
+    }
+
+    /// The message at a physical offset, if it was sent to this topic.
+    async fn read_stored(&self, topic: &QueueTopic, locator: i64) -> Result<Option<Stored>, Refused> {
+        let Some((place, number, offset)) = self.queues.locate(locator) else { return Ok(None) };
+        let Some(queue) = place.queue(number).cloned() else { return Ok(None) };
+        let reading = Arc::clone(&queue);
+        let entries = blocking(move || reading.read(offset, 1, 0)).await?;
+        let entry = entries.into_iter().find(|entry| {
+            let message = Message::decode(&mut &entry.bytes[..]);
+            entry.offset == offset && message.is_ok_and(|message| message.topic == topic.name())
+        });
+        let is_delayed = place.name() == later::TOPIC;
+        Ok(entry.map(|entry| Stored { queue, offset, bytes: entry.bytes, is_delayed }))
+    }
+
+    fn has_passed(&self, group: &str, stored: &Stored) -> bool {
+        self.queues.offset(group, &stored.queue).is_some_and(|committed| committed > stored.offset)
+    }
+
+    fn selector(&self, topic: &str, group: &str) -> Selector {
+        let subscription = self.groups.subscription(group, topic).ok();
+        let named = match subscription.map(|known| known.for_version(i64::MIN)) {
+            Some(Ok(Wanted::Expression(selection))) => return Selector::Expression(selection),
+            Some(Err(refused)) => return Selector::Missing(refused.remark),
+            Some(Ok(Wanted::Class(named))) => named,
+            None => None,
+        };
+        match self.filters.chain(topic, group, named.as_ref()) {
+            Ok(chain) => Selector::Class(chain),
+            Err(unfiltered) if named.is_some() => Selector::Missing(unfiltered.to_string()),
+            Err(_) => Selector::Unknown,
+        }
+    }
+
+    fn state(
+        &self,
+        group: &str,
+        stored: &Stored,
+        selector: &Selector,
+        decisions: &[Decision],
+    ) -> (&'static str, String) {
+        let state = |state, reason: &str| (state, reason.to_owned());
+        if stored.is_delayed {
+            return match self.has_passed(later::GROUP, stored) {
+                true => state("delayed", "was sent with a delay, and has left the queue that this id names"),
+                false => state("delayed", "waits for the end of the delay that its producer asked for"),
+            };
+        }
+        let has_passed = self.has_passed(group, stored);
+        if let Some(last) = decisions.first() {
+            let failures =
+                decisions.iter().filter(|decision| decision.outcome == OutcomeKind::Withheld).count();
+            let has_no_retries = self.queues.topic(&format!("{RETRY}{group}")).is_none();
+            let is_given_up = last.by.is_none() || (self.tries > 0 && failures >= self.tries as usize);
+            let dead_letter = ("quarantined", format!("got no verdict, and was moved to {DEAD}{group}"));
+            return match last.outcome {
+                OutcomeKind::Rejected => state("rejected", "was rejected by the group's filter"),
+                OutcomeKind::Discarded => {
+                    state("discarded", "made a filter fail, and was skipped as its binding says")
+                }
+                OutcomeKind::Rescheduled | OutcomeKind::Withheld if has_no_retries => dead_letter,
+                OutcomeKind::Withheld if is_given_up => dead_letter,
+                OutcomeKind::Withheld => {
+                    state("withheld", "made a filter fail, and is evaluated again after a delay")
+                }
+                OutcomeKind::Rescheduled => state("rescheduled", "was rescheduled by a filter"),
+                _ if decisions.iter().any(|decision| {
+                    matches!(decision.outcome, OutcomeKind::Rescheduled | OutcomeKind::Withheld)
+                }) =>
+                {
+                    ("out", format!("passed the filter on a retry, and was moved to {RETRY}{group}"))
+                }
+                _ if has_passed => state("acknowledged", "passed the filter, and the group has committed it"),
+                _ => state(
+                    "out",
+                    "passed the filter and was sent to a consumer; the group has not committed it",
+                ),
+            };
+        }
+        match selector {
+            Selector::Expression(selection) if !selection.wants(&stored.bytes) => {
+                state("rejected", "is rejected by the group's current expression")
+            }
+            _ if has_passed => state("done", "comes before the offset that the group has committed"),
+            Selector::Missing(reason) => ("paused", format!("waits, because {reason}")),
+            _ => {
+                let committed =
+                    self.queues.offset(group, &stored.queue).unwrap_or(0).max(stored.queue.begin());
+                let (before, members) =
+                    (stored.offset.saturating_sub(committed), self.groups.members(group).len());
+                let reason = format!(
+                    "has not been committed yet: {before} messages of its queue come first, and {members} consumers \
+                     are connected"
+                );
+                ("unread", reason)
+            }
+        }
+    }
+
+    async fn dry_run(&self, topic: &str, message: Bytes, selector: Selector) -> Result<Again, BrokerError> {
+        let chain = match selector {
+            Selector::Class(chain) => chain,
+            Selector::Expression(selection) => return Ok(Again::Judged(decision_of(&selection, &message))),
+            Selector::Missing(reason) => return Ok(Again::Paused(reason)),
+            Selector::Unknown => {
+                return Ok(Again::Paused(
+                    "the group's subscription is unknown without a consumer".to_owned(),
+                ));
+            }
+        };
+        let (topic, limit) = (topic.to_owned(), self.largest_unpacked());
+        let work = move |worker: &mut Worker| {
+            let ask = |worker: &mut Worker, chain: &_, messages: &weir_filter::Messages<'_>, _first| {
+                worker.judge_aside(chain, messages)
+            };
+            match evaluate(worker, ask, &chain.pin(), &topic, &[&message], limit) {
+                Ok((_, verdicts)) => batch_of(&verdicts, [0]).find(0).map_or(Again::Gone, Again::Judged),
+                Err(paused) => Again::Paused(paused.reason.to_string()),
+            }
+        };
+        self.decisions.dry_run(work).await
+    }
+}
+
+/// The result of an expression, as a decision of the built-in filter for its language.
+fn decision_of(selection: &Selection, message: &[u8]) -> Decision {
+    let class = ClassName::new(if selection.is_sql92() { "weir.Sql92" } else { "weir.Tag" });
+    let filter = FilterVersion { class: class.expect("both are class names"), identity: None };
+    let (outcome, by) = match selection.wants(message) {
+        true => (OutcomeKind::Accepted, None),
+        false => (OutcomeKind::Rejected, Some(0)),
+    };
+    Decision { at: now().unsigned_abs(), filters: [filter].into(), outcome, by, reason: None }
+}

@@ -1,0 +1,109 @@
+//! Lists of topics and groups, for the dashboard, the exporter and `mqadmin`.
+//!
+//! Lists are returned whole. Clients that ask for a page accept that when the response has no total.
+//!
+//! Source: RocketMQ `AdminBrokerProcessor`, `RouteInfoManager`.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+use weir_broker::queues::check_group_name;
+use weir_wire::rocketmq::Frame;
+use weir_wire::rocketmq::header::{Cluster, Header, NamedGroup, Topic};
+
+use super::connection::{Answer, Peer};
+use super::errors::Refused;
+use super::later::{self, MAX_RECONSUME_TIMES, now};
+use super::route::{DEFAULT_TOPIC, READ_WRITE};
+
+impl Peer {
+    /// How many queues a topic has, as tools of 5.x ask before anything else (351).
+    pub(super) fn topic_config(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let Topic { topic } = Topic::read(&frame.fields)?;
+        let queues = self.service.queues.topic(&topic).ok_or_else(|| Refused::no_topic(&topic))?.len();
+        Ok(Answer::json(&topic_config(&topic, queues)))
+    }
+
+    /// The configuration of all topics (21).
+    pub(super) fn all_topic_configs(&self) -> Answer {
+        let queues = &self.service.queues;
+        let configs = queues.names().into_iter().filter_map(|name| {
+            let config = topic_config(&name, queues.topic(&name)?.len());
+            Some((name, config))
+        });
+        table("topicConfigTable", configs)
+    }
+
+    /// The topics of a cluster (224): all of them if it is this one.
+    pub(super) fn topics_of_cluster(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let Cluster { cluster } = Cluster::read(&frame.fields)?;
+        Ok(if cluster == self.service.cluster {
+            self.topics()
+        } else {
+            Answer::json(&json!({ "topicList": [] }))
+        })
+    }
+
+    /// The topics that the broker uses itself (304, 305).
+    pub(super) fn system_topics(&self) -> Answer {
+        Answer::json(&json!({ "topicList": [DEFAULT_TOPIC, later::TOPIC] }))
+    }
+
+    /// The configuration of all groups that have subscriptions or offsets (201).
+    pub(super) fn all_group_configs(&self) -> Answer {
+        let mut groups: BTreeSet<String> = self.service.groups.names().into_iter().collect();
+        groups.extend(self.service.queues.groups().iter().map(ToString::to_string));
+        table("subscriptionGroupTable", groups.into_iter().map(|group| (group.clone(), group_config(&group))))
+    }
+
+    /// The configuration of a group (352). Groups are created on first use, so every valid name has one.
+    pub(super) fn group_config(frame: &Frame) -> Result<Answer, Refused> {
+        let NamedGroup { group } = NamedGroup::read(&frame.fields)?;
+        check_group_name(&group)?;
+        Ok(Answer::json(&group_config(&group)))
+    }
+
+    /// The topics in which a group has offsets (343).
+    pub(super) fn topics_of_group(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let NamedGroup { group } = NamedGroup::read(&frame.fields)?;
+        let (topics, address) =
+            (self.service.queues.topics_of(&group), self.service.advertised.address(self.local));
+        Ok(Answer::json(&json!({ "topicList": topics, "brokerAddr": address })))
+    }
+
+    /// A group's subscription to a topic (345); `null` if it has none.
+    pub(super) fn subscription_of_group(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let (NamedGroup { group }, Topic { topic }) =
+            (NamedGroup::read(&frame.fields)?, Topic::read(&frame.fields)?);
+        let data = self.service.groups.subscription(&group, &topic).ok().map(|known| known.data);
+        Ok(Answer::json(&json!({ "group": group, "topic": topic, "subscriptionData": data.as_deref() })))
+    }
+}
+
+fn topic_config(topic: &str, queues: usize) -> Value {
+    json!({
+        "topicName": topic, "readQueueNums": queues, "writeQueueNums": queues, "perm": READ_WRITE,
+        "topicFilterType": "SINGLE_TAG", "topicSysFlag": 0, "order": false,
+    })
+}
+
+/// The settings that apply to every group.
+fn group_config(group: &str) -> Value {
+    json!({
+        "groupName": group, "consumeEnable": true, "consumeFromMinEnable": true, "consumeBroadcastEnable": true,
+        "retryQueueNums": 1, "retryMaxTimes": MAX_RECONSUME_TIMES, "brokerId": 0, "whichBrokerWhenConsumeSlowly": 0,
+        "notifyConsumerIdsChangedEnable": true,
+    })
+}
+
+/// A body with one table. It is written row by row, because a tree of all rows would take ten times the memory.
+fn table(name: &str, rows: impl Iterator<Item = (String, Value)>) -> Answer {
+    let mut body = format!(r#"{{"dataVersion":{{"counter":0,"timestamp":{}}},"{name}":{{"#, now());
+    for (nth, (key, row)) in rows.enumerate() {
+        let comma = if nth == 0 { "" } else { "," };
+        write!(body, "{comma}{}:{row}", Value::from(key)).expect("a String takes everything");
+    }
+    body.push_str("}}");
+    Answer::body(body.into_bytes())
+}

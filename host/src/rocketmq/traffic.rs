@@ -1,0 +1,285 @@
+//! Traffic statistics as RocketMQ's tools read them: sums over the last minute, hour and day. Kept in memory.
+//!
+//! Source: RocketMQ `BrokerStatsManager`, `StatsItem`, `BrokerStats`.
+
+use std::collections::{HashMap, VecDeque};
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use weir_wire::rocketmq::Frame;
+use weir_wire::rocketmq::header::{Header, ViewStats};
+
+use super::connection::{Answer, Peer};
+use super::errors::{Fault, Refused};
+use super::later::now;
+
+const SECOND: i64 = 1_000;
+const MINUTE: i64 = 60 * SECOND;
+const HOUR: i64 = 60 * MINUTE;
+const DAY: i64 = 24 * HOUR;
+
+/// The length of each window and of its buckets, in milliseconds.
+const WINDOWS: [(i64, i64); 3] = [(MINUTE, 10 * SECOND), (HOUR, 10 * MINUTE), (DAY, HOUR)];
+
+/// The most series, of up to 2 KiB each. Further topics and groups count only for the broker, until older series are idle for a day.
+const MAX_SERIES: usize = 30_000;
+
+/// What happened to messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Event {
+    /// They were stored. The key is the topic.
+    Put,
+    /// They were pulled. The key is `topic@group`.
+    Get,
+    /// A consumer sent them back. The key is `topic@group`.
+    SendBack,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Sums {
+    requests: u64,
+    messages: u64,
+    bytes: u64,
+}
+
+impl Sums {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            requests: self.requests + other.requests,
+            messages: self.messages + other.messages,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+/// For each window, the buckets with traffic and the times at which they begin, oldest first.
+#[derive(Default)]
+struct Series([VecDeque<(i64, Sums)>; 3]);
+
+impl Series {
+    fn add(&mut self, now: i64, sums: Sums) {
+        for (buckets, (length, step)) in self.0.iter_mut().zip(WINDOWS) {
+            let begin = now - now % step;
+            match buckets.back_mut() {
+                Some((last, bucket)) if *last >= begin => *bucket = bucket.plus(sums),
+                _ => buckets.push_back((begin, sums)),
+            }
+            while buckets.pop_front_if(|(first, _)| *first < begin - length).is_some() {}
+        }
+    }
+
+    /// The sums of a window and the seconds that it covers: whole buckets, but nothing before `started`.
+    fn window(&self, window: usize, started: i64, now: i64) -> (Sums, f64) {
+        let (length, step) = WINDOWS[window];
+        let begin = now - now % step - length;
+        let buckets = self.0[window].iter().filter(|(at, _)| *at >= begin);
+        let sums = buckets.fold(Sums::default(), |sums, (_, bucket)| sums.plus(*bucket));
+        (sums, (now - begin.max(started)).max(SECOND) as f64 / SECOND as f64)
+    }
+}
+
+/// The traffic of the whole broker in one direction.
+#[derive(Default)]
+struct Total {
+    series: Series,
+    sums: Sums,
+    /// The day of the last call, counted from 1970 in UTC.
+    day: i64,
+    /// The number of messages when yesterday began, and when today began.
+    mornings: [u64; 2],
+}
+
+impl Total {
+    fn turn_to(&mut self, now: i64) {
+        let (day, messages) = (now / DAY, self.sums.messages);
+        match day - self.day {
+            ..=0 => return,
+            1 => self.mornings = [self.mornings[1], messages],
+            _ => self.mornings = [messages; 2],
+        }
+        self.day = day;
+    }
+}
+
+/// All statistics.
+pub(super) struct Traffic {
+    /// In milliseconds since 1970.
+    started: i64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    series: HashMap<(Event, String), Series>,
+    /// When idle series were last dropped.
+    swept: i64,
+    put: Total,
+    get: Total,
+}
+
+impl Traffic {
+    pub(super) fn new(started: i64) -> Self {
+        Self { started, state: Mutex::default() }
+    }
+
+    /// Counts one request with this many messages and bytes.
+    pub(super) fn count(&self, event: Event, key: String, messages: usize, bytes: usize) {
+        self.add(event, key, Sums { requests: 1, messages: messages as u64, bytes: bytes as u64 }, now());
+    }
+
+    fn add(&self, event: Event, key: String, sums: Sums, now: i64) {
+        let state = &mut *self.state.lock();
+        let total = match event {
+            Event::Put => Some(&mut state.put),
+            Event::Get => Some(&mut state.get),
+            Event::SendBack => None,
+        };
+        if let Some(total) = total {
+            total.turn_to(now);
+            total.sums = total.sums.plus(sums);
+            total.series.add(now, sums);
+        }
+        if now - state.swept >= HOUR {
+            state.series.retain(|_, series| series.window(2, self.started, now).0.requests > 0);
+            state.swept = now;
+        }
+        let key = (event, key);
+        if state.series.len() < MAX_SERIES || state.series.contains_key(&key) {
+            state.series.entry(key).or_default().add(now, sums);
+        }
+    }
+
+    /// Drops the statistics of a group.
+    pub(super) fn forget(&self, group: &str) {
+        let suffix = format!("@{group}");
+        self.state.lock().series.retain(|(_, key), _| !key.ends_with(&suffix));
+    }
+
+    /// The messages a second that a group has pulled from a topic over the last minute.
+    pub(super) fn get_rate(&self, topic: &str, group: &str) -> f64 {
+        let state = self.state.lock();
+        let series = state.series.get(&(Event::Get, format!("{topic}@{group}")));
+        series.map_or(0.0, |series| self.minute_rate(series, now()))
+    }
+
+    fn minute_rate(&self, series: &Series, now: i64) -> f64 {
+        let (sums, seconds) = series.window(0, self.started, now);
+        sums.messages as f64 / seconds
+    }
+
+    /// A statistic by RocketMQ's name for it; `None` if it is unknown or its key has had no traffic.
+    fn view(&self, name: &str, key: &str, cluster: &str, now: i64) -> Option<Value> {
+        let state = self.state.lock();
+        let of = |event| state.series.get(&(event, key.to_owned()));
+        let (subject, unit) = name.rsplit_once('_')?;
+        let series = match subject {
+            "TOPIC_PUT" => of(Event::Put)?,
+            "GROUP_GET" => of(Event::Get)?,
+            "SNDBCK_PUT" => of(Event::SendBack)?,
+            "BROKER_PUT" if key == cluster => &state.put.series,
+            "BROKER_GET" if key == cluster => &state.get.series,
+            _ => return None,
+        };
+        let item = |window| {
+            let (sums, seconds) = series.window(window, self.started, now);
+            let sum = match unit {
+                "NUMS" => sums.messages,
+                "SIZE" => sums.bytes,
+                _ => return None,
+            };
+            Some(
+                json!({ "sum": sum, "tps": sum as f64 / seconds, "avgpt": sum as f64 / sums.requests.max(1) as f64 }),
+            )
+        };
+        Some(json!({ "statsMinute": item(0)?, "statsHour": item(1)?, "statsDay": item(2)? }))
+    }
+
+    /// The entries of the broker's runtime information that describe traffic.
+    fn runtime_entries(&self, now: i64) -> Vec<(String, String)> {
+        let state = &mut *self.state.lock();
+        let mut entries = vec![
+            ("bootTimestamp".to_owned(), self.started.to_string()),
+            ("putMessageTimesTotal".to_owned(), state.put.sums.messages.to_string()),
+            ("putMessageSizeTotal".to_owned(), state.put.sums.bytes.to_string()),
+        ];
+        // 4.x spells one of the names with a single r.
+        let get_rates = ["getTransferredTps", "getTransferedTps", "getFoundTps", "getTotalTps"];
+        for (total, name, rates) in
+            [(&mut state.put, "Put", &["putTps"][..]), (&mut state.get, "Get", &get_rates)]
+        {
+            total.turn_to(now);
+            let [yesterday, today] = total.mornings;
+            let counts =
+                [("YesterdayMorning", yesterday), ("TodayMorning", today), ("TodayNow", total.sums.messages)];
+            entries.extend(counts.map(|(when, count)| (format!("msg{name}Total{when}"), count.to_string())));
+            let rate = self.minute_rate(&total.series, now);
+            entries.extend(rates.iter().map(|name| ((*name).to_owned(), format!("{rate:.2}"))));
+        }
+        entries
+    }
+}
+
+impl Peer {
+    /// One statistic (315).
+    pub(super) fn traffic_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
+        let ViewStats { stats_name: name, stats_key: key } = ViewStats::read(&frame.fields)?;
+        match self.service.traffic.view(&name, &key, &self.service.cluster, now()) {
+            Some(stats) => Ok(Answer::json(&stats)),
+            None => Err(Refused::new(Fault::Request, format!("The stats <{name}> <{key}> not exist"))),
+        }
+    }
+
+    /// What the tools show of a broker (28). What they would show of its queues of requests is 0: there are none.
+    pub(super) fn runtime_info(&self) -> Answer {
+        let mut table = json!({ "brokerVersionDesc": concat!("weir ", env!("CARGO_PKG_VERSION")), "brokerActive": "true" });
+        for of in ["sendThreadPoolQueue", "pullThreadPoolQueue", "ackThreadPoolQueue"] {
+            table[format!("{of}Size")] = "0".into();
+            table[format!("{of}HeadWaitTimeMills")] = "0".into();
+        }
+        table["pageCacheLockTimeMills"] = "0".into();
+        for (name, value) in self.service.traffic.runtime_entries(now()) {
+            table[name] = value.into();
+        }
+        Answer::json(&json!({ "table": table }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn traffic_leaves_each_window_in_turn() {
+        let start = 20_000 * DAY;
+        let traffic = Traffic::new(start);
+        for at in [0, 5 * SECOND] {
+            traffic.add(Event::Put, "T".into(), Sums { requests: 1, messages: 10, bytes: 500 }, start + at);
+        }
+        let view = |name, key, after| traffic.view(name, key, "cluster", start + after);
+        let minute = view("TOPIC_PUT_SIZE", "T", 20 * SECOND).unwrap()["statsMinute"].clone();
+        assert_eq!(minute, json!({ "sum": 1000, "tps": 50.0, "avgpt": 500.0 }));
+        for (after, sums, mornings) in [
+            (MINUTE, [20, 20, 20], ["0", "0"]),
+            (2 * MINUTE, [0, 20, 20], ["0", "0"]),
+            (2 * HOUR, [0, 0, 20], ["0", "0"]),
+            (DAY + HOUR, [0, 0, 0], ["0", "20"]),
+            (2 * DAY, [0, 0, 0], ["20", "20"]),
+        ] {
+            let stats = view("BROKER_PUT_NUMS", "cluster", after).unwrap();
+            assert_eq!(
+                ["statsMinute", "statsHour", "statsDay"].map(|of| stats[of]["sum"].as_u64().unwrap()),
+                sums
+            );
+            let entries: HashMap<_, _> = traffic.runtime_entries(start + after).into_iter().collect();
+            assert_eq!(
+                ["Yesterday", "Today"].map(|day| &entries[&format!("msgPutTotal{day}Morning")]),
+                mornings
+            );
+        }
+        for (name, key) in
+            [("TOPIC_PUT_NUMS", "U"), ("TOPIC_PUT_TIME", "T"), ("BROKER_PUT_NUMS", "T"), ("", "")]
+        {
+            assert_eq!(view(name, key, 0), None, "{name} {key}");
+        }
+    }
+}

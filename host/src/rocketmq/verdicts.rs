@@ -1,0 +1,64 @@
+//! Recording of class filter verdicts, for `weir filter trace` and `weir message why`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use weir_broker::OutcomeKind;
+use weir_broker::decisions::{GroupBatch, GroupDecisions};
+use weir_gateway::rocketmq::judging::{Verdict, Verdicts};
+use weir_gateway::rocketmq::{VerdictObserver, marks};
+use weir_wire::rocketmq::{Message, MessageId};
+
+use super::Service;
+
+impl Service {
+    /// Records the first verdicts of a batch: one for each of the physical offsets.
+    pub(super) fn record(
+        &self,
+        topic: &str,
+        group: &str,
+        verdicts: &Verdicts,
+        store_host: SocketAddr,
+        physical_offsets: impl IntoIterator<Item = i64>,
+    ) {
+        let batch = batch_of(verdicts, physical_offsets);
+        let id = |physical_offset| MessageId { store_host, physical_offset }.to_string();
+        self.decisions.trace(topic, group, &batch, &id);
+        self.decisions.keep(topic, group, batch);
+    }
+}
+
+/// Sends a gateway's verdicts to open traces. They are not kept, because another instance may evaluate the next message.
+pub(crate) fn trace_gateway(decisions: GroupDecisions) -> VerdictObserver {
+    Box::new(move |topic, group, messages, verdicts| {
+        if !decisions.is_traced() {
+            return;
+        }
+        let Some(MessageId { store_host, .. }) = messages.first().and_then(|first| Message::id_of(first))
+        else {
+            return;
+        };
+        let offsets = messages.iter().map(|message| {
+            let origin = Message::properties_of(message).and_then(marks::origin);
+            origin.or_else(|| Some(Message::id_of(message)?.physical_offset)).unwrap_or_default()
+        });
+        let id = |physical_offset| MessageId { store_host, physical_offset }.to_string();
+        decisions.trace(topic, group, &batch_of(verdicts, offsets), &id);
+    })
+}
+
+/// Verdicts as the decision log takes them.
+pub(super) fn batch_of(verdicts: &Verdicts, physical_offsets: impl IntoIterator<Item = i64>) -> GroupBatch {
+    let mut batch = GroupBatch::new(&verdicts.filters);
+    for (verdict, offset) in verdicts.each.iter().zip(physical_offsets) {
+        match verdict {
+            Some(Verdict::Given(outcome, by)) => batch.push(offset, outcome, *by),
+            Some(Verdict::Unreadable { reason, is_delivered }) => {
+                let outcome = if *is_delivered { OutcomeKind::Delivered } else { OutcomeKind::Withheld };
+                batch.push_unreadable(offset, outcome, Arc::clone(reason));
+            }
+            None => {}
+        }
+    }
+    batch
+}
