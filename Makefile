@@ -79,7 +79,7 @@ fuzz: guests ## decoders of foreign bytes, each for FUZZ_SECONDS=60
 # --- real clients and real data ---------------------------------------------------------------------
 
 .PHONY: python
-python: $(TARGET)/python/.ready ## the stock Python client and the flights data set
+python: $(TARGET)/python/.ready ## the stock Python clients and the flights data set
 
 $(TARGET)/python/.ready: tests/python/requirements.txt
 	rm -rf $(@D)

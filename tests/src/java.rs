@@ -14,6 +14,9 @@ use crate::weir::Weir;
 /// The client that is written in Go, in the place of a version.
 pub const GO: &str = "go";
 
+/// The Python client, which wraps the C++ one, in the place of a version.
+pub const PYTHON: &str = "python";
+
 /// Starts a client of this version with its arguments; `make java` or `make go` brings it. `None`, said loudly, if it is
 /// missing and may be.
 ///
@@ -21,6 +24,9 @@ pub const GO: &str = "go";
 /// When it cannot be started.
 #[must_use]
 pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
+    if version == PYTHON {
+        return crate::python::start("rocketmq_client.py", arguments);
+    }
     if version == GO {
         let client = crate::target().join("go/client");
         let there = crate::is_there(&client, "go");
@@ -30,6 +36,12 @@ pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
             Script::spawn("the client in Go", command)
         });
     }
+    start_java(version, "Client", arguments)
+}
+
+/// Starts a class or a source file with the Java client of this version; `None` as for [`start`].
+#[must_use]
+pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Script> {
     let folder = crate::target().join("java").join(version);
     if !crate::is_there(&folder.join(".ready"), "java") {
         return None;
@@ -43,7 +55,7 @@ pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
         .arg(format!("-Duser.home={}", folder.display()))
         .arg("-cp")
         .arg(class_path(&folder))
-        .arg("Client")
+        .arg(main)
         .args(arguments);
     Some(Script::spawn(&format!("the client of {version}"), command))
 }

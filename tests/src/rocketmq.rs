@@ -182,6 +182,54 @@ pub fn sending(topic: &str, tag: &str, body: &str) -> Value {
     })
 }
 
+/// An object with the members of `more` added or replaced.
+///
+/// # Panics
+/// When `more` is no object.
+#[must_use]
+pub fn with(mut fields: Value, more: &Value) -> Value {
+    for (name, value) in more.as_object().expect("an object") {
+        fields[name] = value.clone();
+    }
+    fields
+}
+
+/// The fields of a pull (11) of the group `G` that takes all messages of queue 0 and does not wait.
+#[must_use]
+pub fn pulling(topic: &str, offset: i64) -> Value {
+    json!({
+        "consumerGroup": "G", "topic": topic, "queueId": 0, "queueOffset": offset, "maxMsgNums": 32, "sysFlag": 4,
+        "commitOffset": 0, "suspendTimeoutMillis": 0, "subVersion": 0, "subscription": "*",
+    })
+}
+
+/// The `sysFlag` of a message whose body is compressed with zstd.
+pub const ZSTD: i32 = 0x201;
+
+/// This many mebibytes of zeros, compressed with zstd: run-length blocks of 128 KiB.
+#[must_use]
+pub fn zstd_zeros(mebibytes: usize) -> Vec<u8> {
+    [&[0x28, 0xb5, 0x2f, 0xfd, 0, 0x58][..], &[2, 0, 0x10, 0].repeat(8 * mebibytes - 1), &[3, 0, 0x10, 0]]
+        .concat()
+}
+
+/// The address of the broker of a topic, as a name server has it once it knows the topic.
+///
+/// # Panics
+/// When it does not know the topic in time.
+#[must_use]
+pub fn broker_of(name_server: SocketAddr, topic: &str) -> SocketAddr {
+    crate::wait::until("a route", || {
+        let route = Remoting::connect(name_server).ask(105, &json!({ "topic": topic }), b"");
+        if route.code != 0 {
+            return Err(route.remark);
+        }
+        let route = route.json();
+        let address = route["brokerDatas"][0]["brokerAddrs"]["0"].as_str().and_then(|text| text.parse().ok());
+        address.ok_or_else(|| route.to_string())
+    })
+}
+
 /// The body of a batch (320): a message for each tag, which is its body, too.
 ///
 /// # Panics

@@ -1,0 +1,115 @@
+//! Stock RocketMQ clients and tools: the Python client, restarts, message traces, and what `mqadmin` lists and deletes.
+
+use serde_json::json;
+use weir_tests::java::{
+    GO, PYTHON, admin_tool, check_bodies, consume, lines, produce, receive, receive_all, start, start_java,
+    until_passed,
+};
+use weir_tests::rocketmq::{Remoting, broker_of, pulling, sending};
+use weir_tests::wait::until;
+use weir_tests::weir::Home;
+
+#[test]
+fn the_python_client_sends_and_receives() {
+    let weir = Home::new().start();
+    let Some(_) = produce(&weir, PYTHON, "T", "one", &lines(0..12)) else { return };
+    produce(&weir, PYTHON, "T", "batch", &lines(12..20)).unwrap();
+    let tagged = consume(&weir, PYTHON, &["T", "tagged", "TagB || TagC"]).unwrap();
+    let orderly = consume(&weir, PYTHON, &["T", "orderly", "*", "orderly"]).unwrap();
+    check_bodies(&receive_all(&tagged, 10), (0..20).filter(|n| n % 2 == 1));
+    check_bodies(&receive_all(&orderly, 20), 0..20);
+
+    // It expects the offsets of a reset in a format of its own.
+    let reset = json!({ "topic": "T", "group": "tagged", "timestamp": 0, "isForce": true });
+    assert_eq!(Remoting::connect(weir.rocketmq.unwrap()).ask(222, &reset, b"").code, 0);
+    assert_eq!(receive(&tagged).tag, "TagB");
+}
+
+#[test]
+fn consumers_continue_after_a_restart_without_a_heartbeat() {
+    let weir = Home::new().start();
+    let send = |weir: &weir_tests::weir::Weir, bodies: [&str; 2]| {
+        let mut connection = Remoting::connect(weir.rocketmq.unwrap());
+        for (tag, body) in ["other", "wanted"].into_iter().zip(bodies) {
+            assert_eq!(connection.ask(310, &sending("T", tag, body), body.as_bytes()).code, 0);
+        }
+    };
+    send(&weir, ["1", "2"]);
+    let consumers = [
+        consume(&weir, "4.2.0", &["T", "tags", "TAG", "wanted", "silent"]),
+        consume(&weir, "4.9.8", &["T", "sql", "SQL92", "n = 2 OR n = 4", "silent"]),
+        consume(&weir, GO, &["T", "go", "TAG", "wanted"]),
+    ];
+    consumers.iter().flatten().for_each(|consumer| assert_eq!(receive(consumer).body, "2"));
+    let name_server = weir.rocketmq.unwrap();
+    let broker = broker_of(name_server, "T");
+    let home = weir.kill().set(&format!("listen.rocketmq-name-server={name_server}"));
+    let weir = home.set(&format!("listen.rocketmq-broker={broker}")).start();
+    send(&weir, ["3", "4"]);
+    consumers.iter().flatten().for_each(|consumer| assert_eq!(receive(consumer).body, "4"));
+}
+
+#[test]
+fn a_java_consumer_traces_its_messages() {
+    const TRACES: &str = "RMQ_SYS_TRACE_TOPIC";
+    let weir = Home::new().start();
+    let mut connection = Remoting::connect(weir.rocketmq.unwrap());
+    let topic = json!({ "topic": TRACES, "readQueueNums": 1, "writeQueueNums": 1, "perm": 6 });
+    assert_eq!(connection.ask(17, &topic, b"").code, 0);
+    assert_eq!(connection.ask(310, &sending("T", "a", "1"), b"1").code, 0);
+    let source = weir_tests::workspace().join("tests/java/Traced.java");
+    let arguments = [&weir.rocketmq.unwrap().to_string(), "T", "G"];
+    let Some(_consumer) = start_java("5.4.0", source.to_str().unwrap(), &arguments) else { return };
+    until("the trace", || {
+        let traces = String::from_utf8_lossy(&connection.ask(11, &pulling(TRACES, 0), b"").body).into_owned();
+        if traces.contains("SubBefore") && traces.contains("DefaultRegion") { Ok(()) } else { Err(traces) }
+    });
+}
+
+#[test]
+fn the_stock_tool_lists_and_deletes_groups() {
+    let weir = Home::new().start();
+    let name_server = weir.rocketmq.unwrap().to_string();
+    // The batch is one of those that RocketMQ's example cuts at a megabyte.
+    let batch: Vec<String> =
+        (0..10_000).map(|n| format!("{}\tx", if n == 0 { "first" } else { "other" })).collect();
+    let Some(_) = produce(&weir, "5.4.0", "T", "batch", &batch) else { return };
+    let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "first"]).unwrap();
+    assert_eq!(receive(&consumer).tag, "first");
+    until_passed(&weir, "G", "T");
+    let mut producer = start("5.4.0", &["produce", &name_server, "T", "one"]).unwrap();
+    producer.send("other\tx");
+    assert!(producer.line().unwrap().starts_with("sent SEND_OK"));
+    let mut connection = Remoting::connect(weir.rocketmq.unwrap());
+    until("the producer's heartbeat", || {
+        match connection.ask(204, &json!({ "producerGroup": "producers" }), b"") {
+            response if response.code == 0 => Ok(()),
+            response => Err(response.remark),
+        }
+    });
+
+    let broker = broker_of(weir.rocketmq.unwrap(), "T").to_string();
+    let folder = weir.home().folder().to_str().unwrap();
+    for (arguments, expected) in [
+        (&["producerConnection", "-g", "producers", "-t", "T"][..], &["JAVA", "V5_4_0"][..]),
+        (&["producer", "-b", &broker], &["producer group (producers)"]),
+        (&["statsAll", "-t", "T"], &[" G ", " 10001 "]),
+        (&["getConsumerConfig", "-g", "G"], &["retryMaxTimes", "16"]),
+        (&["exportMetadata", "-c", "standalone", "-f", folder], &["success"]),
+    ] {
+        let Some(output) = admin_tool(&weir, arguments) else { return };
+        let is_right = expected.iter().all(|text| output.contains(text)) && !output.contains("Exception");
+        assert!(is_right, "{arguments:?}: {output}");
+    }
+    let exported = std::fs::read(weir.home().folder().join("metadata.json")).unwrap();
+    let exported: serde_json::Value = serde_json::from_slice(&exported).unwrap();
+    assert_eq!(exported["topicConfigTable"]["T"]["readQueueNums"], 4, "{exported}");
+    assert_eq!(exported["subscriptionGroupTable"]["G"]["groupName"], "G", "{exported}");
+
+    consumer.end_input();
+    assert_eq!(consumer.line(), None);
+    let output = admin_tool(&weir, &["deleteSubGroup", "-c", "standalone", "-g", "G", "-r", "true"]).unwrap();
+    assert!(output.contains("success") && !output.contains("Exception"), "{output}");
+    let topics = weir.get("/weir/v1/rocketmq/topics");
+    assert_eq!((topics.as_array().unwrap().len(), &topics[0]["groups"]), (1, &json!([])), "{topics}");
+}
