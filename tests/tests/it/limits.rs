@@ -259,3 +259,28 @@ fn a_library_that_crashed_is_not_loaded_again() {
         assert_eq!(fs::read_to_string(&runs).unwrap(), expected, "{name}");
     }
 }
+
+#[test]
+fn the_table_of_limits_shows_the_configured_defaults() {
+    let defaults: toml::Value = toml::from_str(include_str!("../../../conf/host.toml")).unwrap();
+    let mut checked = 0;
+    for row in include_str!("../../../docs/limits.md").lines() {
+        let ["", _, value, key, _, ""] = row.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let Some((section, name)) = key.trim_matches('`').split_once('.') else { continue };
+        // It has a section for each class, and no defaults in the file.
+        if section == "extensions" {
+            continue;
+        }
+        let default = defaults[section][name].to_string().replace('"', "");
+        let shown = value.replace([',', ' '], "");
+        let rest = shown.strip_prefix(&default);
+        assert!(
+            rest.is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_digit())),
+            "{key} is {default}: {row}"
+        );
+        checked += 1;
+    }
+    assert!(checked > 25, "{checked}");
+}
