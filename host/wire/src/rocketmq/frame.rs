@@ -407,7 +407,7 @@ pub fn encode_head(frame: &Frame, body: usize, out: &mut BytesMut) -> Result<(),
     Ok(())
 }
 
-/// A text of a header with invalid UTF-8 replaced, as RocketMQ reads it. The C++ and Go clients pass on any bytes as properties.
+/// A text of a header with invalid UTF-8 replaced, as RocketMQ reads it. The C++ client passes on any bytes as properties.
 fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     // The strict check is the faster one.
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)

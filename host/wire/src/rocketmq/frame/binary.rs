@@ -7,7 +7,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{DecodeError, Encoding, Frame, Language, lossy};
+use super::{DecodeError, Encoding, Frame, Language};
 use crate::rocketmq::fields::Fields;
 
 /// Reads a header.
@@ -33,8 +33,8 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
         }
         let length = i16::from_be_bytes(pairs.take("field name")?);
         let name = text(pairs.bytes(length.into(), "field name")?, "field name")?;
-        let value = lossy(pairs.long("field")?);
-        fields.push(name, &value);
+        let value = text(pairs.long("field")?, "field")?;
+        fields.push(name, value);
     }
     let language = Language::of_number(language);
     Ok(Frame { encoding: Encoding::Binary, code, language, version, opaque, flag, remark, fields, body })
