@@ -43,6 +43,10 @@ const FRAME_PADDING: usize = 256 * 1024;
 /// unless it is configured otherwise, as in RocketMQ. Clients send something every thirty seconds.
 const IDLE_KEEP_ALIVES: u32 = 4;
 
+/// How long a connection is still read after a stop, so that pulls on their way are refused. A 4.2.0 client waits thirty
+/// seconds for a response, even if the connection is closed.
+const STOP_GRACE: Duration = Duration::from_millis(250);
+
 /// How long a peer may take to answer what it is asked.
 pub(super) const ANSWERED: Duration = Duration::from_secs(3);
 
@@ -197,11 +201,16 @@ pub(super) async fn run(
         silent_until: tokio::sync::Mutex::default(),
     });
     let requests = TaskTracker::new();
+    let stopped = async {
+        stop.cancelled().await;
+        peer.closed.cancel();
+        tokio::time::sleep(STOP_GRACE).await;
+    };
     let mut written = false;
     let ended = tokio::select! {
         biased;
         _ended = &mut writing => { written = true; Ok(()) }
-        () = stop.cancelled() => Ok(()),
+        () = stopped => Ok(()),
         ended = peer.read(reader, idle, &requests) => ended,
     };
     match &ended {

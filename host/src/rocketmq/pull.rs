@@ -113,6 +113,10 @@ impl Peer {
         loop {
             end.mark_unchanged();
             filters.mark_unchanged();
+            if self.closed.is_cancelled() {
+                // After an error the client pauses. After any other response it would pull again on this connection.
+                return Err(Refused::new(Fault::Stopping, "the connection is being closed"));
+            }
             if queue.is_gone() {
                 return Err(Refused::no_topic(&pull.topic));
             }
@@ -166,7 +170,7 @@ impl Peer {
                 _moved = end.changed(), if looked.held_up.is_none() => {}
                 _changed = filters.changed(), if looked.held_up.is_some() => {}
                 () = tokio::time::sleep_until(again.unwrap_or(until).min(until)) => {}
-                () = self.closed.cancelled() => return Ok(nothing(queue, at, passed_over)),
+                () = self.closed.cancelled() => {}
             }
         }
     }

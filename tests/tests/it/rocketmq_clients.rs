@@ -43,7 +43,7 @@ fn consumers_continue_after_a_restart_without_a_heartbeat() {
     consumers.iter().flatten().for_each(|consumer| assert_eq!(receive(consumer).body, "2"));
     let name_server = weir.rocketmq.unwrap();
     let broker = broker_of(name_server, "T");
-    let home = weir.kill().set(&format!("listen.rocketmq-name-server={name_server}"));
+    let home = weir.stop().0.set(&format!("listen.rocketmq-name-server={name_server}"));
     let weir = home.set(&format!("listen.rocketmq-broker={broker}")).start();
     send(&weir, ["3", "4"]);
     consumers.iter().flatten().for_each(|consumer| assert_eq!(receive(consumer).body, "4"));

@@ -253,6 +253,22 @@ fn a_subscription_outlives_its_connection_and_a_restart() {
     assert_eq!(pulled(&mut connect(&weir.kill().start()), 5).0, 24);
 }
 
+/// After any other response a client would pull again at once, on a connection that is being closed.
+#[test]
+fn a_stop_refuses_waiting_pulls() {
+    let weir = Home::new().start();
+    let mut connection = connect(&weir);
+    fill(&mut connection, "T", 1);
+    let waiting = with(pulling("T", 1), &json!({ "sysFlag": 6, "suspendTimeoutMillis": 60_000 }));
+    let waiting = connection.send(PULL, &waiting, b"");
+    until("the pull to wait", || match weir.metric("weir_rocketmq_waiting_pulls") {
+        1 => Ok(()),
+        other => Err(other),
+    });
+    weir.ask_to_stop();
+    assert_eq!(connection.answer(waiting).code, 14);
+}
+
 #[test]
 fn a_deleted_group_loses_its_classes_and_on_request_its_offsets() {
     let weir = Home::new().start();

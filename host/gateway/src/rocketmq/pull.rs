@@ -144,11 +144,11 @@ enum Looked {
 }
 
 impl Relay {
-    /// The answer to a pull; `None` if the connection ends first.
-    pub(super) async fn pull(&self, door: &Door, request: &Frame) -> Option<Frame> {
+    /// The answer to a pull.
+    pub(super) async fn pull(&self, door: &Door, request: &Frame) -> Frame {
         let mut pull = match Pull::new(request) {
             Ok(pull) => pull,
-            Err(refused) => return Some(*refused),
+            Err(refused) => return *refused,
         };
         if let Some(told) = self.known.get(&pull.header) {
             (pull.ends.1, pull.at_once) = (told.end.max(pull.next), told.at_once);
@@ -166,12 +166,12 @@ impl Relay {
             let (pause, unfiltered) = match chain {
                 Ok(chain) => match self.look(&mut pull, chain, door).await {
                     Looked::GoOn => continue,
-                    Looked::Done(answer) => return Some(answer),
+                    Looked::Done(answer) => return answer,
                     Looked::HeldUp(pause) => (pause, None),
                 },
                 // Whoever cannot wait is told why there is nothing.
                 Err(unfiltered) if pull.until.is_none() && !pull.has_looked() => {
-                    return Some(refused(request, unfiltered.to_string()));
+                    return refused(request, unfiltered.to_string());
                 }
                 Err(unfiltered) => (
                     unfiltered.again.unwrap_or(MAX_SUSPEND),
@@ -179,14 +179,15 @@ impl Relay {
                 ),
             };
             let until = pull.until.filter(|until| !pull.has_looked() && Instant::now() < *until);
-            let Some(until) = until else { return Some(self.found(&mut pull)) };
+            let Some(until) = until else { return self.found(&mut pull) };
             // Others gather meanwhile; and what it looks at next may be held up, too.
             (pull.gathering, pull.at_once) = (None, 0);
             pull.fetched.clear();
             tokio::select! {
                 _changed = changes.changed() => {}
                 () = sleep_until(until.min(Instant::now() + pause)) => {}
-                () = self.gone.cancelled() => return None,
+                // A 4.2.0 client would wait thirty seconds for a response, even on a closed connection.
+                () = self.gone.cancelled() => return refused(request, "the connection is being closed".to_owned()),
             }
             drop(unfiltered);
         }

@@ -298,14 +298,12 @@ impl Relay {
         let relay = Arc::clone(self);
         self.requests.spawn(async move {
             let answer = match here {
-                Here::Register => Some(relay.register(&request).await),
-                Here::Route(code) => Some(relay.route(code, &request).await),
+                Here::Register => relay.register(&request).await,
+                Here::Route(code) => relay.route(code, &request).await,
                 Here::Pull(door) => relay.pull(&door, &request).await,
             };
-            if let Some(answer) = answer {
-                // Gone: then nobody wants to know.
-                let _gone = send(&relay.client, &request, answer).await;
-            }
+            // Gone: then nobody wants to know.
+            let _gone = send(&relay.client, &request, answer).await;
             // Held until now, so that a client that does not read cannot pile up responses.
             drop(permit);
         });
