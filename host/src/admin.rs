@@ -126,7 +126,6 @@ pub(crate) async fn serve(
     let listener = Bounded::new(listener, limits.admin_connections, limits.admin_idle, start.blocks_others());
     let service = Router::new()
         .fallback(starting::answer)
-        .layer(middleware::from_fn(paths::normalize))
         .layer(middleware::from_fn(log))
         .layer(middleware::from_fn(linger::read_to_the_end))
         .with_state(start);
@@ -137,8 +136,8 @@ pub(crate) async fn serve(
 
 /// Ends the start: from here on, calls are answered.
 pub(crate) fn open(start: &Start, admin: Arc<Admin>) {
-    let listing = Arc::clone(&admin.listing);
-    start.serve(router(admin, start.budget()), listing);
+    let (listing, broker) = (Arc::clone(&admin.listing), Arc::clone(&admin.broker));
+    start.serve(router(admin, start.budget()), broker, listing);
 }
 
 /// All addresses.

@@ -4,32 +4,77 @@
 //! - Pulsar's admin clients form-encode a topic's name, so `+` is a space.
 //! - They form-encode a subscription's name below a topic twice, and below a namespace once.
 //!
+//! A client that percent-encodes a name only once still reaches it, if nothing exists under Pulsar's reading.
+//!
 //! Source: Pulsar `BaseResource.addParts`, `TopicsImpl` and `PersistentTopics`.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::Uri;
-use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use weir_broker::{Broker, TopicName};
 use weir_extension::names::MAX_NAME_BYTES;
 
 use super::errors::Refusal;
 use super::properties::decode;
 
 /// Rewrites the path of a request, or rejects it if it has a name that is too long.
-pub(super) async fn normalize(mut request: Request, next: Next) -> Response {
-    let uri = canonical(request.uri().path()).and_then(|mut path| {
-        path.extend(request.uri().query().map(|query| format!("?{query}")));
-        path.parse::<Uri>().map_err(|error| Refusal::bad_request(format!("the URL is not valid: {error}")))
-    });
-    match uri {
-        Ok(uri) => {
-            *request.uri_mut() = uri;
-            next.run(request).await
-        }
-        Err(refusal) => refusal.into_response(),
+pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Result<(), Refusal> {
+    let sent = without_slash(request.uri().path()).to_owned();
+    let mut path = canonical(&sent)?;
+    let (as_pulsar, as_sent) = (Target::of(&path), Target::of(&sent));
+    if let (Some(as_pulsar), Some(as_sent)) = (as_pulsar, as_sent)
+        && as_pulsar != as_sent
+        && as_sent.existing(broker).await > as_pulsar.existing(broker).await
+    {
+        path = sent;
     }
+    path.extend(request.uri().query().map(|query| format!("?{query}")));
+    *request.uri_mut() = path
+        .parse::<Uri>()
+        .map_err(|error| Refusal::bad_request(format!("the URL is not valid: {error}")))?;
+    Ok(())
+}
+
+/// The topic and subscription that a path names when it is percent-decoded once.
+#[derive(PartialEq)]
+struct Target {
+    topic: TopicName,
+    subscription: Option<String>,
+}
+
+impl Target {
+    fn of(path: &str) -> Option<Self> {
+        let once = |segment: &str| decode(&segment.replace('+', "%2B"));
+        let segments: Vec<&str> = path.split('/').collect();
+        let (domain, [tenant, namespace, topic, rest @ ..]) = (match &segments[..] {
+            ["", "admin", "v2", "schemas", rest @ ..] => ("persistent", rest),
+            ["", "admin", "v2", domain, rest @ ..] | ["", "lookup", "v2", "topic", domain, rest @ ..] => {
+                (*domain, rest)
+            }
+            _ => return None,
+        }) else {
+            return None;
+        };
+        let topic = format!("{domain}://{}/{}/{}", once(tenant)?, once(namespace)?, once(topic)?);
+        let subscription = if let ["subscription", name, ..] = rest { once(name) } else { None };
+        Some(Self { topic: TopicName::new(&topic).ok()?, subscription })
+    }
+
+    /// Whether the topic exists, and whether the subscription does.
+    async fn existing(&self, broker: &Arc<Broker>) -> (bool, bool) {
+        let Ok(partitions) = broker.partitions(&self.topic, false) else { return (false, false) };
+        let Some(subscription) = &self.subscription else { return (true, false) };
+        let name = partitions.map_or_else(|| self.topic.clone(), |_| self.topic.with_partition(0));
+        // A topic that cannot be loaded is reported by the handler.
+        let topic = broker.topic(&name, false).await;
+        (true, topic.is_ok_and(|topic| topic.subscriptions().contains(subscription)))
+    }
+}
+
+fn without_slash(path: &str) -> &str {
+    path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path)
 }
 
 /// Rejects a name that is longer than any name in weir.
@@ -41,8 +86,7 @@ pub(super) fn check_length(what: &str, name: &str) -> Result<(), Refusal> {
 }
 
 fn canonical(path: &str) -> Result<String, Refusal> {
-    let path = path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
-    let segments: Vec<&str> = path.split('/').collect();
+    let segments: Vec<&str> = without_slash(path).split('/').collect();
     let mut rewritten = Vec::with_capacity(segments.len());
     for (index, segment) in segments.iter().enumerate() {
         let name = match segments[..index] {

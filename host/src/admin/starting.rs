@@ -11,10 +11,10 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tower_service::Service as _;
-use weir_broker::Listing;
+use weir_broker::{Broker, Listing};
 
 use super::errors::Refusal;
-use super::status;
+use super::{paths, status};
 use crate::buffers::{BlocksOthers, BufferBudget};
 
 /// How long a call waits for the end of the start before it is refused: most starts take less.
@@ -25,7 +25,7 @@ pub(crate) struct Start {
     /// What is being done, for the end of a sentence.
     step: Mutex<&'static str>,
     /// All addresses, once they can be served.
-    served: watch::Sender<Option<Router>>,
+    served: watch::Sender<Option<(Router, Arc<Broker>)>>,
     /// Memory for large responses. The listener needs it before the routes exist.
     budget: Arc<BufferBudget>,
     listing: OnceLock<Arc<Listing>>,
@@ -60,9 +60,9 @@ impl Start {
     }
 
     /// From here on, all calls are answered.
-    pub(super) fn serve(&self, router: Router, listing: Arc<Listing>) {
+    pub(super) fn serve(&self, router: Router, broker: Arc<Broker>, listing: Arc<Listing>) {
         self.listing.get_or_init(|| listing);
-        self.served.send_replace(Some(router));
+        self.served.send_replace(Some((router, broker)));
     }
 
     fn reason(&self) -> String {
@@ -71,11 +71,11 @@ impl Start {
 }
 
 /// Answers a call, or waits until that can be done.
-pub(super) async fn answer(State(start): State<Arc<Start>>, request: Request) -> Response {
+pub(super) async fn answer(State(start): State<Arc<Start>>, mut request: Request) -> Response {
     let served = start.served.borrow().clone();
     let served = match served {
-        Some(router) => Some(router),
-        None if request.uri().path() == status::PATH => {
+        Some(served) => Some(served),
+        None if request.uri().path().trim_end_matches('/') == status::PATH => {
             return status::not_ready(&start.reason()).into_response();
         }
         None => {
@@ -85,8 +85,11 @@ pub(super) async fn answer(State(start): State<Arc<Start>>, request: Request) ->
         }
     };
     match served {
-        // A router is always ready, and never fails.
-        Some(mut router) => router.call(request).await.into_response(),
+        Some((mut router, broker)) => match paths::normalize(&mut request, &broker).await {
+            // A router is always ready, and never fails.
+            Ok(()) => router.call(request).await.into_response(),
+            Err(refusal) => refusal.into_response(),
+        },
         None => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, start.reason()).into_response(),
     }
 }

@@ -109,3 +109,15 @@ fn the_java_admin_client_finds_names_with_any_characters() {
         assert!(weir.command(&["topic", "stats", &topic]).status.success(), "{name}");
     }
 }
+
+#[test]
+fn a_name_that_is_encoded_only_once_is_still_found() {
+    let weir = Home::new().start();
+    let _ = weir.call("PUT", &format!("{TOPICS}/a%2Bb/subscription/c%252Bd"), b"").ok();
+    let subscriptions = |topic: &str| weir.get(&format!("{TOPICS}/{topic}/subscriptions"));
+    assert_eq!(subscriptions("a+b"), json!(["c+d"]));
+    let _ = weir.call("POST", &format!("{TOPICS}/a+b/subscription/c+d/skip_all"), b"").ok();
+    // Where both exist, Pulsar's reading wins.
+    let _ = weir.call("PUT", &format!("{TOPICS}/a%20b"), b"").ok();
+    assert_eq!(subscriptions("a+b"), json!([]));
+}
