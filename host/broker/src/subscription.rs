@@ -160,8 +160,8 @@ pub struct ConsumerOptions {
     pub consumer_epoch: Option<u64>,
     /// How it receives filtered batches.
     pub partial_batches: PartialBatches,
-    /// It is a reader: its client acknowledges by itself, and only to let the broker forget.
-    pub is_reader: bool,
+    /// It is a reader whose client never acknowledges masked batches: they count as done some time after they are sent.
+    pub leaves_batches_open: bool,
     /// Its client, for statistics.
     pub origin: ClientOrigin,
     /// The share of its connection ([`Broker::share`](crate::Broker::share)).
@@ -241,7 +241,8 @@ impl Subscription {
             // What they may have kept back is done; once they are gone, too, that is over.
             let filtered =
                 cursor.filtered.filter(|_| topic.engine.bindings.chain(&topic.name, name).is_some());
-            cursor.filtered = filtered.map(|filtered| Filtered { has_kept_back: false, ..filtered });
+            cursor.filtered =
+                filtered.map(|filtered| Filtered { has_kept_back: false, deferred_up_to: None, ..filtered });
         }
         let before = SentBefore::of(&cursor, last);
         Self::start(topic, name, (true, properties), cursor, rows, before, Began::Before)

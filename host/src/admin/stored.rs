@@ -144,7 +144,9 @@ async fn last(State(admin): Shared, Named(name): Named) -> Result<Json<Value>, R
     let mut id = id(&name, Some(last));
     match topic.entry(last).await {
         Ok((_, entry)) => {
-            pulsar::last_batch_index(&entry).into_iter().for_each(|index| id["batchIndex"] = index.into())
+            if let Some(index) = pulsar::last_batch_index(&entry) {
+                id["batchIndex"] = index.into();
+            }
         }
         // Retention has deleted it.
         Err(BrokerError::MessageNotFound(_)) => {}

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use weir_broker::PartialBatches;
-use weir_wire::pulsar::command::CommandConnect;
+use weir_wire::pulsar::ServerError;
+use weir_wire::pulsar::command::{CommandConnect, FeatureFlags};
 
 use super::errors::Refused;
-use weir_wire::pulsar::ServerError;
 
 /// The consumer property by which an application declares that it has enabled batch index acknowledgement.
 const INDEX_ACK_PROPERTY: &str = "weir.batch-index-ack";
@@ -30,7 +30,7 @@ impl ClientKind {
             |prefixes: &[&str]| prefixes.iter().find_map(|prefix| version(text.strip_prefix(prefix)?));
         // Java and C++ clients before 3.0 send a bare version number; only the Java ones have this flag.
         let is_old_java =
-            connect.feature_flags.as_ref().is_some_and(|flags| flags.supports_broker_entry_metadata());
+            connect.feature_flags.as_ref().is_some_and(FeatureFlags::supports_broker_entry_metadata);
         (after(&["Pulsar-Java-v"]).or(version(text).filter(|_| is_old_java)).map(Self::Java))
             .or(after(&["Pulsar-CPP-v"]).map(Self::Cpp))
             .or(after(&["Pulsar-Go-v", "Pulsar Go v"]).map(Self::Go))
@@ -78,8 +78,6 @@ fn version(text: &str) -> Option<[u32; 3]> {
 
 #[cfg(test)]
 mod tests {
-    use weir_wire::pulsar::command::FeatureFlags;
-
     use super::*;
 
     fn is_masked(

@@ -18,6 +18,7 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::entry::deliverable;
 use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
 
+use super::client_kind::ClientKind;
 use super::connection::{Connection, Ended};
 use super::errors::Refused;
 use super::frames;
@@ -37,6 +38,7 @@ pub(super) struct Consuming {
     pub(super) consumer: Consumer,
     pub(super) topic: TopicName,
     pub(super) subscription: String,
+    is_reader: bool,
     /// Its client acknowledges everything below this id without showing it: Go's does after a seek.
     pub(super) discards_below: Option<Position>,
     /// Sends what is delivered; ends when the broker closes the consumer.
@@ -70,15 +72,13 @@ impl Connection<'_> {
         // Kept until the next one is there: a reader's subscription lives as long as its consumers, and the
         // broker closes them when it moves the cursor.
         let closed = self.consumers.remove(&id);
-        let before = closed.as_ref().map(|closed| &closed.consumer);
-        let (consuming, refused) = match self.new_consumer(request, before).await {
+        let (consuming, refused) = match self.new_consumer(request, closed.as_ref()).await {
             Ok(consuming) => (Some(consuming), None),
             Err(refused) => (None, Some(refused)),
         };
         match (consuming, closed) {
-            (Some(mut consuming), closed) => {
+            (Some(consuming), closed) => {
                 if let Some(closed) = closed {
-                    consuming.discards_below = closed.discards_below;
                     closed.close().await;
                 }
                 self.consumers.insert(id, consuming);
@@ -97,7 +97,7 @@ impl Connection<'_> {
     async fn new_consumer(
         &self,
         request: CommandSubscribe,
-        before: Option<&Consumer>,
+        before: Option<&Consuming>,
     ) -> Result<Consuming, Refused> {
         let kind = match request.sub_type() {
             SubType::Exclusive => SubscriptionType::Exclusive,
@@ -124,7 +124,9 @@ impl Connection<'_> {
         }
         let name = TopicName::new(&request.topic)?;
         let durable = request.durable();
-        let is_reader = !durable && kind == SubscriptionType::Exclusive && request.start_message_id.is_some();
+        // After a seek, other consumers name a start message, too.
+        let has_start = before.map_or(request.start_message_id.is_some(), |before| before.is_reader);
+        let is_reader = !durable && kind == SubscriptionType::Exclusive && has_start;
         let metadata = frames::properties(request.metadata.clone());
         let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
         let priority = request.priority_level();
@@ -143,7 +145,7 @@ impl Connection<'_> {
         };
         let start = match before {
             // All that is in a later topic of the name came after the consumer did.
-            Some(before) if !before.consumes(&topic) => Start::Earliest,
+            Some(before) if !before.consumer.consumes(&topic) => Start::Earliest,
             _ => start(&request),
         };
         let said = frames::properties(request.subscription_properties);
@@ -161,7 +163,7 @@ impl Connection<'_> {
             key_ranges,
             consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
             partial_batches,
-            is_reader,
+            leaves_batches_open: is_reader && matches!(self.kind, ClientKind::Cpp(_) | ClientKind::Go(_)),
             origin: self.origin.clone(),
             share: self.share.clone(),
         };
@@ -184,7 +186,8 @@ impl Connection<'_> {
             consumer,
             topic: topic.name().clone(),
             subscription: request.subscription,
-            discards_below: None,
+            is_reader,
+            discards_below: before.and_then(|before| before.discards_below),
             delivering,
             told,
             asked_to_end,

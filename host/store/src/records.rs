@@ -69,8 +69,15 @@ pub struct Filtered {
     pub has_kept_back: bool,
     /// No client has an entry behind this one; `None` while consumers are at work.
     pub sent_up_to: Option<Position>,
-    /// Who has acknowledged cumulatively last, by its consumer's name, and up to where: it passes over what was kept back.
-    pub cumulative: Option<(String, Position)>,
+    /// The last entry that later ones may have overtaken, where cumulative acknowledgements apply.
+    #[serde(default)]
+    pub deferred_up_to: Option<Position>,
+    /// The last batch from which they have removed some messages.
+    #[serde(default)]
+    pub reduced_up_to: Option<Position>,
+    /// The names of the consumers that may come back and acknowledge cumulatively.
+    #[serde(default)]
+    pub consumers: Vec<String>,
 }
 
 impl Records {

@@ -169,7 +169,7 @@ impl Consumer {
 
     /// Its client is through with it, and has not just lost its connection: whoever comes under its name next is another one.
     pub fn end(&self) {
-        self.subscription.window.lock().forget_cumulative(self.id, &self.name);
+        self.subscription.window.lock().forget_recipient(self.id, &self.name);
         self.subscription.dirty.notify_one();
     }
 

@@ -163,7 +163,7 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> 
         // What comes again by itself is not set aside any more. Rows of it that the disk has are taken away
         // afterwards: until then the cursor is what counts.
         rows.retain(|place, row| row.is_none() || target.skips(*place));
-        cursor.filtered = cursor.filtered.map(|filtered| Filtered { cumulative: None, ..filtered });
+        cursor.filtered = cursor.filtered.map(|filtered| Filtered { deferred_up_to: None, ..filtered });
         cursor.partly.extend(target.within.clone());
         let done = subscription.put(&cursor, &rows);
         if done.is_ok() {

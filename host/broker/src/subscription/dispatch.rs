@@ -301,8 +301,9 @@ async fn round(
         Work::Read { from, max_entries } => (from, max_entries, false),
         Work::Idle { .. } | Work::NoTaker => return Ok(()),
     };
-    if chain.is_some() {
-        subscription.window.lock().note_filters();
+    match chain {
+        Some(_) => subscription.window.lock().note_filters(),
+        None => subscription.window.lock().note_no_filters(),
     }
     under_way.scan.read(cursor::before_sending(subscription)).await?;
     let (sharing, only_keys) = {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{Notify, watch};
-use weir_store::Position;
 
 use super::parcel::PartialBatches;
 use super::part::Part;
@@ -33,22 +32,12 @@ pub(crate) struct Who {
     pub metadata: BTreeMap<String, String>,
 }
 
-/// What a client's consumer has received, over all its connections.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Received {
-    /// Identifies that consumer: the number of its first seat.
-    pub by: u64,
-    /// The highest id, in the order of clients.
-    pub highest: Option<Position>,
-}
-
 pub(crate) struct Seat {
     pub who: Arc<Who>,
     pub origin: ClientOrigin,
     pub batches: PartialBatches,
-    /// See [`ConsumerOptions::is_reader`].
-    pub is_reader: bool,
-    pub received: Received,
+    /// See [`ConsumerOptions::leaves_batches_open`].
+    pub leaves_batches_open: bool,
     /// When it last gave permits.
     pub last_flow: Option<SystemTime>,
     /// See [`Delivery::consumer_epoch`].
@@ -83,8 +72,7 @@ impl Seat {
         Self {
             origin: options.origin,
             batches: options.partial_batches,
-            is_reader: options.is_reader,
-            received: Received::default(),
+            leaves_batches_open: options.leaves_batches_open,
             last_flow: None,
             who: Arc::new(Who { name: options.consumer_name, metadata: options.metadata }),
             epoch: options.consumer_epoch,

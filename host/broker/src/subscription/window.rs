@@ -14,7 +14,8 @@
 //! `entry` has what is known of one part. What is done with it is in `reading`, `outcomes`, `consumers`, `sharing` (which
 //! consumer gets what; by key: `keys`; messages in several entries: `pieces`; what filters say of one consumer:
 //! `offering`), `acknowledging`, `passing`, `pausing` and `quarantine`; where it is, for people who ask, in `whereabouts`;
-//! what a client means by an index, in `numbering`; what clients have from the process before, in `restarts`.
+//! what a client means by an index, in `numbering`; what it may have dropped, in `recipients`; what clients have from the
+//! process before, in `restarts`.
 //!
 //! Growth: some 300 bytes for each open entry, at most 100,000 (`MAX_OPEN_ENTRIES`), and 4 bytes for each
 //! message of those acknowledged in part, at most 4 million (`MAX_OPEN_MESSAGES`); nothing for a done one, so
@@ -33,6 +34,7 @@ mod pausing;
 mod pieces;
 mod quarantine;
 mod reading;
+mod recipients;
 mod restarts;
 mod sharing;
 mod whereabouts;
@@ -49,6 +51,7 @@ use self::keys::Keys;
 pub use self::keys::{KeyHash, KeyRanges};
 use self::pausing::Pause;
 use self::pieces::Pieces;
+use self::recipients::{Recipient, Recipients};
 use self::restarts::Rewrites;
 pub(crate) use self::restarts::SentBefore;
 pub(crate) use self::whereabouts::{Began, Whereabouts};
@@ -56,7 +59,7 @@ use super::SubscriptionType;
 use super::aside::Aside;
 use super::parcel::Extent;
 use super::part::Part;
-use super::seat::{Received, Seat};
+use super::seat::Seat;
 use super::snapshot::Snapshot;
 use crate::figures::SubscriptionFigures;
 use crate::pace::Outgoing;
@@ -105,12 +108,7 @@ pub(crate) struct Window {
     timers: BTreeSet<(Instant, Part)>,
     /// Messages in the open entries.
     open_messages: u64,
-    /// Who acknowledged cumulatively last, by its consumer's name, and up to where. Stock clients pass over what they
-    /// are sent after that from before it, also when they have connected anew; so what they acknowledge next says
-    /// nothing of that.
-    cumulative: Option<(String, Position)>,
-    /// The name of the consumer that last lost its connection, and what it had received.
-    disconnected: Option<(String, Received)>,
+    recipients: Recipients,
     before: SentBefore,
     rewrites: Rewrites,
     /// Entries that were acknowledged and are not read yet: clients had them from the process before.
@@ -138,7 +136,7 @@ pub(crate) struct Window {
     epoch: u64,
     /// Grows with each change of what the cursor has to remember.
     version: u64,
-    /// What the cursor says of filters, but for `cumulative`.
+    /// What the cursor says of filters, but for the names of `recipients`.
     filtered: Option<Filtered>,
     /// Nothing is handed out before this version is written.
     needed: u64,
@@ -199,7 +197,7 @@ impl Window {
     ) -> Self {
         let mark_delete = cursor.mark_delete;
         let mut filtered = cursor.filtered.clone();
-        let cumulative = filtered.as_mut().and_then(|filtered| filtered.cumulative.take());
+        let names = filtered.as_mut().map(|filtered| std::mem::take(&mut filtered.consumers));
         let rewrites = Rewrites::resume(cursor.rewritten_up_to.min(before.up_to));
         let resumed = Snapshot::of(cursor);
         let is_done =
@@ -217,8 +215,7 @@ impl Window {
             prepared: BTreeMap::new(),
             timers: BTreeSet::new(),
             open_messages: 0,
-            cumulative,
-            disconnected: None,
+            recipients: Recipients::resume(names.unwrap_or_default(), before.up_to),
             before,
             rewrites,
             early: BTreeSet::new(),

@@ -44,11 +44,12 @@ enum Step {
         delivery: usize,
         bits: u8,
     },
-    /// The same of one message, cumulatively.
+    /// The same of one message, cumulatively; the acknowledgement may never arrive.
     AcknowledgeUpTo {
         by: usize,
         delivery: usize,
         message: usize,
+        is_lost: bool,
     },
     Redeliver(usize),
     /// A consumer is closed, and a new one takes its place.
@@ -75,8 +76,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => (prop::bool::weighted(0.8), words).prop_map(|(batched, words)| Step::Publish { batched, words }),
         8 => Just(Step::Read),
         8 => any::<(usize, usize, u8)>().prop_map(|(by, delivery, bits)| Step::Acknowledge { by, delivery, bits }),
-        2 => any::<(usize, usize, usize)>()
-            .prop_map(|(by, delivery, message)| Step::AcknowledgeUpTo { by, delivery, message }),
+        3 => any::<(usize, usize, usize, bool)>()
+            .prop_map(|(by, delivery, message, is_lost)| Step::AcknowledgeUpTo { by, delivery, message, is_lost }),
         1 => any::<usize>().prop_map(Step::Redeliver),
         2 => (any::<usize>(), habits()).prop_map(|(which, habit)| Step::Replace(which, habit)),
         1 => any::<usize>().prop_map(Step::Reconnect),
@@ -171,7 +172,7 @@ impl World {
             },
             ..options(self.kind)
         };
-        app.client = Some(Client::with(&self.topic, options, 1_000_000).await);
+        app.client = Some(Client::with(&self.topic, options, 0).await);
     }
 
     async fn replace(&mut self, which: usize, habit: Habit) {
@@ -187,7 +188,7 @@ impl World {
     async fn bind(&self, class: Option<&str>) {
         let broker = &self.rig.broker;
         match class {
-            Some(class) => drop(broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap()),
+            Some(class) => _ = broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap(),
             // There may be none.
             None => drop(broker.remove_binding(&Target::Topic(self.topic.name().clone()), Some("s")).await),
         }
@@ -206,6 +207,8 @@ impl World {
     /// Has each consumer read what comes soon. What that is depends on the machine; what is true of it does not.
     async fn read(&mut self) {
         for which in 0..self.apps.len() {
+            // Until then its acknowledgements name entries that may not have been read yet.
+            self.consumer(which).flow(1000);
             loop {
                 let deliveries = &mut self.apps[which].client.as_mut().unwrap().deliveries;
                 let Ok(next) = tokio::time::timeout(PAUSE * 3 / 4, deliveries.next()).await else { break };
@@ -261,7 +264,7 @@ impl World {
         self.consumer(by).acknowledge(AckKind::Individual, &[ack]).await.unwrap();
     }
 
-    async fn acknowledge_up_to(&mut self, by: usize, which: usize, message: usize) {
+    async fn acknowledge_up_to(&mut self, by: usize, which: usize, message: usize, is_lost: bool) {
         if self.kind.is_shared() {
             return;
         }
@@ -276,16 +279,18 @@ impl World {
             batch_size: None,
         };
         let Some(ack) = handle.ack().or(Some(before).filter(|_| id.entry > 0)) else { return };
-        for (nth, other) in self.handles.iter().enumerate().filter(|(_, other)| other.id != id) {
+        for other in self.handles.iter().filter(|other| other.id != id) {
             let is_earlier =
-                |text: &&String| self.published[*text].0 < named.0 || (is_alias(id) && nth < which);
+                |text: &&String| self.published[*text].0 < named.0 || (is_alias(id) && other.id == named.0);
             self.meant.extend(other.shown.values().filter(is_earlier).cloned());
         }
         let which = by % self.apps.len();
         let up_to =
             (ack.position.ledger, ack.position.entry.cast_signed() - i64::from(ack.unacked.is_some()));
         self.apps[which].acknowledged = self.apps[which].acknowledged.max(Some(up_to));
-        self.consumer(by).acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
+        if !is_lost {
+            self.consumer(by).acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
+        }
     }
 
     async fn step(mut self, step: Step) -> Self {
@@ -297,14 +302,14 @@ impl World {
             Step::Acknowledge { by, delivery, bits } => {
                 self.acknowledge(by, delivery % n_handles, bits).await
             }
-            Step::AcknowledgeUpTo { by, delivery, message } => {
-                self.acknowledge_up_to(by, delivery % n_handles, message).await;
+            Step::AcknowledgeUpTo { by, delivery, message, is_lost } => {
+                self.acknowledge_up_to(by, delivery % n_handles, message, is_lost).await;
             }
             Step::Redeliver(which) => self.consumer(which).redeliver(None),
             Step::Replace(which, habit) => self.replace(which % n_apps, habit).await,
             Step::Reconnect(which) => self.connect(which % n_apps).await,
             Step::Bind(class) => self.bind(class).await,
-            Step::Release => drop(self.topic.release("s", WhichQuarantined::All).await.unwrap()),
+            Step::Release => _ = self.topic.release("s", WhichQuarantined::All).await.unwrap(),
             Step::Restart => {
                 self.apps.iter_mut().for_each(|app| app.client = None);
                 self.handles.iter_mut().for_each(|handle| handle.is_current = false);

@@ -85,18 +85,18 @@ async fn after_a_rewrite_only_unambiguous_indexes_count_even_without_the_filter(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_of_an_alias_covers_what_came_before_it() {
+async fn a_cumulative_acknowledgement_of_an_alias_covers_what_was_published_and_sent_before_it() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
-    publish(&topic, [batch(&["a", "later"]), single("bad"), single("b")]).await;
+    publish(&topic, [single("bad"), batch(&["a", "later"]), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    let [_, _, last] = [client.next().await, client.next().await, client.next().await];
-    assert_eq!(texts(&last.entry), ["later"]);
+    let sent = [client.next().await, client.next().await, client.next().await];
+    let last = sent.iter().find(|delivery| texts(&delivery.entry) == ["later"]).unwrap();
     // For some messages of a batch, clients name the id before it.
     client.ack_up_to(Position { entry: last.position.entry - 1, ..last.position }).await;
     assert_eq!(until(&topic, |_| true).await.msg_backlog, 4);
     client.ack_up_to(last.position).await;
     let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1, 1));
+    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (2, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,11 +135,76 @@ async fn the_last_message_has_the_index_that_its_consumer_sees() {
 async fn masked_batches_that_a_reader_never_finishes_do_not_pile_up() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, (0..1500).map(|_| batch(&["no", "a"]))).await;
-    let reader = ConsumerOptions { durable: false, is_reader: true, ..masked(SubscriptionType::Exclusive) };
+    let reader =
+        ConsumerOptions { durable: false, leaves_batches_open: true, ..masked(SubscriptionType::Exclusive) };
     let mut client = Client::with(&topic, reader, 1_000_000).await;
     for _ in 0..1500 {
         assert_eq!(shown(&client.next().await).0, ["a"]);
     }
     let backlog = until(&topic, |_| true).await.msg_backlog;
     assert!((1..=1000).contains(&backlog), "{backlog}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cumulative_acknowledgement_of_a_redelivered_alias_covers_nothing_else() {
+    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    publish(&topic, [batch(&["a", "later"]), single("b"), single("c")]).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    client.read(1).await;
+    while !is_alias(client.next().await.position) {}
+    client.consumer.redeliver(None);
+    let alias = client.next().await.position;
+    client.ack_up_to(alias).await;
+    assert_eq!(client.read(2).await, ["b", "c"]);
+}
+
+/// The client has acknowledged "a" while the broker was down, and so drops "tomorrow".
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_may_drop_a_late_message_for_an_acknowledgement_that_never_arrived() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let positions = publish(&topic, ["tomorrow", "a"].map(single)).await;
+    let mut client = Client::new(&topic, SubscriptionType::Failover, 100).await;
+    assert_eq!(client.next().await.position, positions[1]);
+    drop((client, topic));
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    let mut client = Client::new(&topic, SubscriptionType::Failover, 100).await;
+    assert_eq!([client.next().await.position, client.next().await.position], positions[..]);
+    client.ack_up_to(positions[1]).await;
+    assert_eq!(until(&topic, |_| true).await.msg_backlog, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partial_cumulative_acknowledgement_of_the_very_first_entry_stays_partial() {
+    let rig = Rig::new().await;
+    let topic = rig.topic("t").await;
+    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    let position = publish(&topic, [batch(&["a", "b"])]).await[0];
+    assert_eq!(position, Position { ledger: 0, entry: 0 });
+    drop(topic);
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
+    let ack = [Ack { position, unacked: Some(vec![1]), batch_size: None }];
+    client.consumer.acknowledge(AckKind::Cumulative, &ack).await.unwrap();
+    client.consumer.flow(100);
+    assert_eq!(client.read(1).await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_published_after_an_unbinding_is_never_rewritten() {
+    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    publish(&topic, [batch(&["no", "a"])]).await;
+    let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
+    client.read(1).await;
+    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    let position = publish(&topic, [batch(&["b", "c"])]).await[0];
+    client.next().await;
+    client.ack(position, Some(vec![1])).await;
+    drop((client, topic));
+    let rig = rig.restart().await;
+    let topic = rig.topic("t").await;
+    let again = Client::new(&topic, SubscriptionType::Shared, 100).await.next().await;
+    assert_eq!(slots(&again), expected(&["b", "c"], Some(&[1])));
 }

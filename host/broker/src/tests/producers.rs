@@ -1,6 +1,5 @@
 //! Producers that want to be alone on their topic.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::timeout;

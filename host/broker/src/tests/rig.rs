@@ -517,7 +517,7 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         key_ranges: None,
         consumer_epoch: None,
         partial_batches: PartialBatches::Rewritten,
-        is_reader: false,
+        leaves_batches_open: false,
         origin: ClientOrigin::default(),
         share: Budget::new(usize::MAX, usize::MAX, 1 << 20).share(),
     }

@@ -6,6 +6,9 @@
 //!
 //! Layout 0, of store formats up to 6, has no aliased parts and no rewrite position.
 
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
 use super::{Input, put_position};
 use crate::entries::Position;
 use crate::records::{AliasedPart, CursorState, Filtered};
@@ -80,16 +83,35 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
         (false, _) => return Err(StoreError::damaged("a cursor ends too late")),
         // Format 5 stored only that there were filters.
         (true, []) => Some(Filtered { has_kept_back: true, ..Filtered::default() }),
-        (true, json) => serde_json::from_slice(json)
-            .map(Some)
-            .map_err(|error| StoreError::damaged(&format!("the end of a cursor cannot be read: {error}")))?,
+        (true, json) => Some(from_json(json)?),
     };
     if layout == LAYOUT_OF_FORMAT_6 {
-        // That version rewrote every batch that was filtered or partly acknowledged.
-        let filtered = cursor.filtered.as_ref().map(|filtered| filtered.sent_up_to.unwrap_or(FILTERED.1));
-        cursor.rewritten_up_to = filtered.max(cursor.partly.last().map(|(position, _)| *position));
+        migrate(&mut cursor, input.0)?;
     }
     Ok(cursor)
+}
+
+/// Adds what format 6 did not store. That version rewrote every batch that was filtered or partly acknowledged.
+fn migrate(cursor: &mut CursorState, json: &[u8]) -> Result<(), StoreError> {
+    #[derive(Deserialize)]
+    struct LastCumulative {
+        cumulative: Option<(String, Position)>,
+    }
+    cursor.rewritten_up_to = cursor.partly.last().map(|(position, _)| *position);
+    let Some(filtered) = &mut cursor.filtered else { return Ok(()) };
+    let sent = filtered.sent_up_to.or(Some(FILTERED.1));
+    filtered.reduced_up_to = cursor.rewritten_up_to;
+    filtered.deferred_up_to = sent.filter(|_| filtered.has_kept_back);
+    cursor.rewritten_up_to = cursor.rewritten_up_to.max(sent);
+    if !json.is_empty() {
+        filtered.consumers.extend(from_json::<LastCumulative>(json)?.cumulative.map(|(name, _)| name));
+    }
+    Ok(())
+}
+
+fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, StoreError> {
+    serde_json::from_slice(json)
+        .map_err(|error| StoreError::damaged(&format!("the end of a cursor cannot be read: {error}")))
 }
 
 fn put_count(value: &mut Vec<u8>, count: usize) {
@@ -161,6 +183,14 @@ mod tests {
     }
 
     #[test]
+    fn format_6_names_the_consumer_that_drops_what_was_kept_back() {
+        let json = r#"{"has_kept_back":true,"sent_up_to":{"ledger":7,"entry":5},"cumulative":["c",{"ledger":7,"entry":3}]}"#;
+        let filtered = of_format_6(&[at(2)], Some(json)).filtered.unwrap();
+        assert_eq!((filtered.deferred_up_to, filtered.reduced_up_to), (Some(at(5)), Some(at(2))));
+        assert_eq!(filtered.consumers, ["c"]);
+    }
+
+    #[test]
     fn a_cursor_with_too_many_holes_keeps_its_first() {
         let runs = |count: u64| (0..count).map(|i| (at(3 * i), at(3 * i + 1))).collect();
         let kept =
@@ -178,7 +208,8 @@ mod tests {
             filtered in prop::option::of((any::<bool>(), positions(), ".*")),
         ) {
             let filtered = filtered.map(|(has_kept_back, at, name)| {
-                Filtered { has_kept_back, sent_up_to: Some(at), cumulative: Some((name, at)) }
+                let at = Some(at);
+                Filtered { has_kept_back, sent_up_to: at, deferred_up_to: at, reduced_up_to: at, consumers: vec![name] }
             });
             let part = |(position, (messages, alias, indexes))| AliasedPart { position, messages, alias, indexes };
             let aliased = aliased.into_iter().map(part).collect();

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use weir_store::Position;
 
 use super::super::cursor::{before, next};
-use super::super::part::{client_order, is_alias};
+use super::super::part::is_alias;
 use super::super::{Ack, AckKind};
-use super::{Closed, Indexes, Open, Part, Place, Received, Waiting, Window};
+use super::{Closed, Indexes, Open, Part, Place, Recipient, Waiting, Window};
 
 /// Acknowledgements of entries that were not read yet (a client kept them over a restart of ours) are
 /// remembered up to this number; what is beyond is delivered again.
@@ -63,49 +63,45 @@ impl Window {
     }
 
     fn acknowledge_up_to(&mut self, seat: u64, ack: &Ack) {
-        let Some(received) = self.seats.get(&seat).map(|seat| seat.received) else { return };
-        let id = ack.position;
-        let named = self.find(id).and_then(|part| self.open.get(&part));
+        let (id, Some(seat)) = (ack.position, self.seats.get(&seat)) else { return };
+        let Some(recipient) = self.recipients.reach(&seat.who.name, id) else { return };
+        let named = self.find(id);
         if is_alias(id) {
-            // An alias has no place among the producer's ids: what its consumer received before it counts as earlier.
-            if let Some(last) = named.and_then(|open| open.deferred?.first_sent_after) {
-                self.acknowledge_before(received, next(last), last);
+            // An alias has no place among the producer's ids. Parts that never waited are sent before it if they were
+            // published before it.
+            if let Some(part) = named {
+                self.finish_before(part, |open| open.deferred.is_none() && open.times_sent > 0);
             }
             return self.acknowledge_one(ack);
         }
-        let is_meant = match named {
-            Some(open) if open.times_sent > 0 => !self.may_stand_for_next(received, id, open),
-            _ => self.before.holds_whole(id),
+        let had_all = self.before.holds_whole(id);
+        let is_meant = match named.and_then(|part| self.open.get(&part)) {
+            Some(open) if open.times_sent > 0 => !self.may_stand_for_next(recipient, id, open),
+            _ => had_all,
         };
-        self.acknowledge_before(received, id, id);
+        self.finish_before(Part::of(id), |open| match open.deferred {
+            None => open.times_sent > 0 || had_all,
+            Some(deferred) => recipient.has_reached(id) && deferred.in_order_at == Some(recipient.number),
+        });
         if is_meant {
             self.acknowledge_one(ack);
         }
-        let up_to = if is_whole(ack) { id } else { before(id).unwrap_or(id) };
-        if self.before.holds_whole(id) && Some(id) > self.frontier {
-            self.early_up_to = self.early_up_to.max(Some(up_to));
+        if had_all && Some(id) > self.frontier {
+            self.early_up_to = self.early_up_to.max(if is_whole(ack) { Some(id) } else { before(id) });
         }
-        self.note_cumulative(seat, up_to);
     }
 
     /// Whether a consumer may name an entry that it dropped: for the first messages of a batch, clients without index
     /// acknowledgements name the entry before that batch.
-    fn may_stand_for_next(&self, received: Received, position: Position, open: &Open) -> bool {
+    fn may_stand_for_next(&self, recipient: Recipient, position: Position, open: &Open) -> bool {
         let is_sent_batch = |open: &Open| open.messages > 1 && open.times_sent > 0;
-        open.deferred.is_some_and(|deferred| deferred.in_order_at != Some(received.by))
+        open.deferred.is_some_and(|deferred| deferred.in_order_at != Some(recipient.number))
             && self.open.get(&Part::of(next(position))).is_some_and(is_sent_batch)
     }
 
-    /// Completes the delivered parts of the entries before `end`, for a consumer that has acknowledged `named`.
-    fn acknowledge_before(&mut self, received: Received, end: Position, named: Position) {
-        let has_received = received.highest.map(client_order) >= Some(client_order(named));
-        let had_all = self.before.holds_whole(named);
-        let is_covered = |open: &Open| match open.deferred {
-            None => open.times_sent > 0 || had_all,
-            // Clients silently drop what arrives below their last cumulative acknowledgement, sent yet or not.
-            Some(deferred) => has_received && deferred.in_order_at == Some(received.by),
-        };
-        let covered = self.open.range(..Part::of(end)).filter(|(_, open)| is_covered(open));
+    /// Completes the parts before `end` that a cumulative acknowledgement covers.
+    fn finish_before(&mut self, end: Part, is_covered: impl Fn(&Open) -> bool) {
+        let covered = self.open.range(..end).filter(|(_, open)| is_covered(open));
         for part in covered.map(|(part, _)| *part).collect::<Vec<_>>() {
             self.finish(part);
         }

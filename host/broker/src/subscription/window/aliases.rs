@@ -44,6 +44,10 @@ impl Window {
             keys.open_beside(aliased, part);
         }
         self.open_deferred(aliased, rest, Place::Waiting(until));
+        self.note_reduced(part.position);
+        if !self.is_shared() {
+            self.note_deferred(part.position);
+        }
         self.need_written();
     }
 

@@ -5,21 +5,20 @@ use std::time::{Duration, SystemTime};
 use weir_store::Position;
 
 use super::super::Delivery;
-use super::super::parcel::PartialBatches;
-use super::super::part::{client_order, is_alias};
-use super::super::seat::{Received, Seat};
+use super::super::seat::Seat;
 use super::{Closed, Open, Part, Place, Window};
 
-/// Readers do not finish masked batches. Beyond this many open parts, or messages in them, a reader's oldest are done.
+/// Some readers never finish masked batches. Beyond this many open parts, or messages in them, a reader's oldest are done.
 const MAX_READER_PARTS: usize = 1000;
 const MAX_READER_MESSAGES: u64 = 1_000_000;
 
 impl Window {
     /// Adds a consumer; gives back its number.
-    pub(crate) fn sit(&mut self, mut seat: Seat) -> u64 {
+    pub(crate) fn sit(&mut self, seat: Seat) -> u64 {
+        if !self.is_shared() {
+            self.note_recipient(&seat.who.name);
+        }
         let id = self.next_seat;
-        let returning = self.disconnected.take_if(|(name, _)| *name == seat.who.name);
-        seat.received = returning.map_or(Received { by: id, highest: None }, |(_, received)| received);
         self.next_seat += 1;
         if let Some(keys) = &mut self.keys {
             keys.sit(id, seat.ranges.as_ref());
@@ -45,9 +44,6 @@ impl Window {
             seat.wake.notify_one();
             if self.seats.values().all(|other| other.priority != seat.priority) {
                 self.levels.retain(|level| *level != seat.priority);
-            }
-            if seat.received.highest.is_some() {
-                self.disconnected = Some((seat.who.name.clone(), seat.received));
             }
         }
         if let Some(keys) = &mut self.keys {
@@ -100,25 +96,19 @@ impl Window {
         let is_again = delivery.redelivery_count > 0;
         self.outgoing.send(delivery.messages, delivery.entry.len(), is_again);
         self.redelivered += u64::from(is_again);
-        let acknowledged = self.cumulative.as_ref().filter(|(name, _)| *name == seat.who.name);
-        let Received { by, highest } = seat.received;
-        let passed = highest.into_iter().chain(acknowledged.map(|(_, up_to)| *up_to));
-        let is_in_order = passed.map(client_order).all(|passed| passed < client_order(part.id()));
+        let recipient = self.recipients.reach(&seat.who.name, part.id());
         if let Some(open) = self.open.get_mut(&part) {
             open.place = Place::Out { seat: id, queued: false };
             open.numbering.send(delivery.counted.clone());
             if let Some(deferred) = &mut open.deferred {
-                deferred.in_order_at = is_in_order.then_some(by).or(deferred.in_order_at);
-                if open.times_sent == 0 {
-                    deferred.first_sent_after = highest.filter(|highest| !is_alias(*highest));
-                }
+                let in_order_at = recipient.filter(|recipient| !recipient.has_reached(part.id()));
+                deferred.in_order_at = in_order_at.map(|recipient| recipient.number).or(deferred.in_order_at);
             }
             open.times_sent += 1;
         }
-        seat.received.highest = highest.into_iter().chain([part.id()]).max_by_key(|id| client_order(*id));
         if self.limits.is_passing {
             self.finish(part);
-        } else if seat.is_reader && seat.batches != PartialBatches::Rewritten {
+        } else if seat.leaves_batches_open {
             self.finish_oldest_of_reader(part);
         }
         Ok(Some(delivery))

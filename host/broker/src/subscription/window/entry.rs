@@ -209,10 +209,8 @@ pub(super) struct Open {
 /// What cumulative acknowledgements need to know of a part that later entries may have overtaken.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Deferred {
-    /// The consumer ([`Received::by`](super::Received::by)) that received it before any higher id, and so cannot have dropped it.
+    /// The [recipient](super::Recipient::number) that received it before any higher id, and so cannot have dropped it.
     pub in_order_at: Option<u64>,
-    /// The highest id that its consumer had received when it was first sent.
-    pub first_sent_after: Option<Position>,
 }
 
 #[derive(Clone, Copy, Debug)]

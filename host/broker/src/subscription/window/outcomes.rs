@@ -76,6 +76,9 @@ impl Window {
             Want::Deliver(_) => {}
             Want::Judge(asked) => self.take_verdicts(&judged, asked, now),
         }
+        if self.open.get(&part).is_some_and(|open| open.is_reduced) {
+            self.note_reduced(part.position);
+        }
         if judged.parcel.is_none() {
             self.recall_later(part);
         }
@@ -96,6 +99,9 @@ impl Window {
                 self.prepared.insert(part, Prepared { parcel, held, only_for: judged.only_for });
             }
             (None, Some(until)) => {
+                if part.alias.is_none() && !self.is_shared() {
+                    self.note_deferred(part.position);
+                }
                 self.put(part, Place::Waiting(until));
                 if judged.is_early
                     && let Some(keys) = &mut self.keys
@@ -117,10 +123,10 @@ impl Window {
             self.version += 1;
             return;
         }
-        let may_have_waited = self.before.has_kept_back && self.before.may_hold(position);
+        let (Want::Judge(left) | Want::Deliver(left)) = &judged.want;
         let open = Open {
-            is_reduced: judged.want != Want::Judge(Indexes::All) && self.is_filtered(),
-            deferred: may_have_waited.then(Deferred::default),
+            is_reduced: self.may_be_reduced(position, left),
+            deferred: self.may_be_deferred(position).then(Deferred::default),
             ..Open::new(judged.previous, judged.messages, self.numbering_of_new(position))
         };
         self.open.insert(part, open);

@@ -53,6 +53,7 @@ impl Window {
                 1 => Part::of(position),
                 _ => Part::new_aliased(position, index, self.limits.incarnation),
             };
+            self.note_deferred(position);
             if Some(position) > self.frontier {
                 self.released.extend(part.alias.is_none().then_some(position));
                 unread.push((part, size, indexes));

@@ -11,8 +11,8 @@ use super::super::joining::Rest;
 use super::super::parcel::{Extent, Forms};
 use super::numbering::Numbering;
 use super::{
-    Began, Indexes, Keys, Offered, Open, Part, Pause, Pieces, Place, Prepared, SentBefore, Snapshot, Task,
-    Want, Window, Work,
+    Began, Indexes, Keys, Offered, Open, Part, Pause, Pieces, Place, Prepared, Recipients, SentBefore,
+    Snapshot, Task, Want, Window, Work,
 };
 
 /// With so many entries open, nothing new is read until one is done. Pulsar:
@@ -133,7 +133,7 @@ impl Window {
             }
             if let Some(indexes) = self.resumed.unaliased(position).filter(|_| !self.is_done_early(position))
             {
-                let is_filtered = has_chain || (indexes != Indexes::All && self.is_filtered());
+                let is_filtered = has_chain || self.may_be_reduced(position, &indexes);
                 tasks.push(Task {
                     part: Part::of(position),
                     entry,
@@ -285,7 +285,10 @@ impl Window {
         self.forget_open();
         // What comes again is acknowledged when it has come.
         self.before = SentBefore::default();
-        (self.cumulative, self.disconnected) = (None, None);
+        self.recipients = Recipients::default();
+        if let Some(filtered) = &mut self.filtered {
+            filtered.deferred_up_to = None;
+        }
         self.early.clear();
         self.early_up_to = None;
         self.released.clear();

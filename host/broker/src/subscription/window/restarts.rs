@@ -70,21 +70,53 @@ impl Window {
 
     /// Records that a batch may be sent rewritten.
     pub(super) fn note_rewritten(&mut self, position: Position) {
-        self.rewrites.up_to = self.rewrites.up_to.max(Some(position));
-        if !std::mem::replace(&mut self.rewrites.is_open_ended, true) {
+        if Some(position) > self.rewrites.up_to {
+            self.rewrites.up_to = Some(position);
+            if !std::mem::replace(&mut self.rewrites.is_open_ended, true) {
+                self.need_written();
+            }
+        }
+    }
+
+    /// No filter is bound, so what is published from now on is not rewritten.
+    pub(crate) fn note_no_filters(&mut self) {
+        self.version += u64::from(std::mem::take(&mut self.rewrites.is_open_ended));
+    }
+
+    /// Records that a filter has removed messages from a batch that is still open.
+    pub(super) fn note_reduced(&mut self, position: Position) {
+        if let Some(filtered) = &mut self.filtered {
+            filtered.reduced_up_to = filtered.reduced_up_to.max(Some(position));
+        }
+    }
+
+    /// Whether a filter may have removed messages from a batch of which the cursor lists these.
+    pub(super) fn may_be_reduced(&self, position: Position, left: &Indexes) -> bool {
+        *left != Indexes::All && self.filtered.as_ref().is_some_and(|it| Some(position) <= it.reduced_up_to)
+    }
+
+    /// Records that later entries may be sent before this one.
+    pub(super) fn note_deferred(&mut self, position: Position) {
+        if !self.may_be_deferred(position)
+            && let Some(filtered) = &mut self.filtered
+        {
+            filtered.deferred_up_to = Some(position);
             self.need_written();
         }
     }
 
-    /// Records a cumulative acknowledgement: from now on its client drops what it is sent up to there.
-    pub(super) fn note_cumulative(&mut self, seat: u64, up_to: Position) {
-        let Some(seat) = self.seats.get(&seat) else { return };
-        match &mut self.cumulative {
-            Some((name, known)) if *name == seat.who.name => *known = up_to.max(*known),
-            other => *other = Some((seat.who.name.clone(), up_to)),
+    /// Whether later entries may have been sent before this one, by this process or an earlier one.
+    pub(super) fn may_be_deferred(&self, position: Position) -> bool {
+        self.filtered.as_ref().is_some_and(|filtered| Some(position) <= filtered.deferred_up_to)
+    }
+
+    /// Records a consumer that may acknowledge cumulatively.
+    pub(super) fn note_recipient(&mut self, name: &str) {
+        let connected: Vec<&str> = self.seats.values().map(|seat| seat.who.name.as_str()).collect();
+        let is_new = self.recipients.add(name, &connected);
+        if is_new && self.filtered.as_ref().is_some_and(|filtered| filtered.deferred_up_to.is_some()) {
+            self.need_written();
         }
-        // The cursor holds it then, also if nothing else has come of it.
-        self.version += u64::from(self.filtered.as_ref().is_some_and(|filtered| filtered.has_kept_back));
     }
 
     /// The version of the cursor that has to survive the end of the machine before anything more is sent.
@@ -135,16 +167,12 @@ impl Window {
         }
     }
 
-    /// A client has closed its consumer: the next one of that name passes over nothing, unless it is there already.
-    pub(crate) fn forget_cumulative(&mut self, seat: u64, name: &str) {
-        if let Some(seat) = self.seats.get_mut(&seat) {
-            seat.received.highest = None;
+    /// A client has closed its consumer: the next one of that name is another one, unless it is there already.
+    pub(crate) fn forget_recipient(&mut self, seat: u64, name: &str) {
+        if self.seats.iter().all(|(id, other)| *id == seat || other.who.name != name) {
+            self.recipients.remove(name);
+            self.version += u64::from(self.is_filtered());
         }
-        if self.seats.iter().any(|(id, other)| *id != seat && other.who.name == name) {
-            return;
-        }
-        let had_one = self.cumulative.take_if(|(of, _)| of == name).is_some();
-        self.version += u64::from(had_one && self.is_filtered());
     }
 
     /// Whether filters judge, or have judged what is not acknowledged.
@@ -155,7 +183,7 @@ impl Window {
     /// What the cursor says of them.
     pub(crate) fn filtered(&self) -> Option<Filtered> {
         let filtered = self.filtered.as_ref()?;
-        Some(Filtered { cumulative: self.cumulative.clone().filter(|_| filtered.has_kept_back), ..*filtered })
+        Some(Filtered { consumers: self.recipients.names(), ..*filtered })
     }
 
     pub(super) fn need_written(&mut self) {

@@ -1,0 +1,82 @@
+//! Recipients: the consumers of an Exclusive or Failover subscription, followed by name across their connections.
+//!
+//! A client silently drops what arrives below its last cumulative acknowledgement, even one that it has not sent yet. So a
+//! part is known to be shown only if its recipient has not received a higher id before.
+
+use std::collections::BTreeMap;
+
+use weir_store::Position;
+
+use super::super::part::client_order;
+
+/// The number of recipients that are remembered while they are not connected.
+const MAX_DISCONNECTED: usize = 16;
+
+/// A consumer of a client.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recipient {
+    /// Distinguishes it from an earlier consumer of the same name that was closed.
+    pub number: u64,
+    /// The highest id that it may hold, in the order of clients.
+    pub highest: Option<Position>,
+}
+
+impl Recipient {
+    /// Whether it may hold this id or a higher one.
+    pub(super) fn has_reached(self, id: Position) -> bool {
+        self.highest.map(client_order) >= Some(client_order(id))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Recipients {
+    by_name: BTreeMap<String, Recipient>,
+    added: u64,
+}
+
+impl Recipients {
+    /// Those of the previous process, which may have sent them entries up to here.
+    pub(super) fn resume(names: Vec<String>, sent_up_to: Option<Position>) -> Self {
+        let mut recipients = Self::default();
+        names.into_iter().for_each(|name| recipients.insert(name, sent_up_to));
+        recipients
+    }
+
+    fn insert(&mut self, name: String, highest: Option<Position>) {
+        self.added += 1;
+        self.by_name.insert(name, Recipient { number: self.added, highest });
+    }
+
+    /// Adds a consumer unless it is known; returns whether it is new. `connected` are the names of the others.
+    pub(super) fn add(&mut self, name: &str, connected: &[&str]) -> bool {
+        if self.by_name.contains_key(name) {
+            return false;
+        }
+        if self.by_name.len() >= connected.len() + MAX_DISCONNECTED {
+            let gone = self.by_name.iter().filter(|(name, _)| !connected.contains(&name.as_str()));
+            let oldest = gone.min_by_key(|(_, recipient)| recipient.number).map(|(_, it)| it.number);
+            self.by_name.retain(|_, recipient| Some(recipient.number) != oldest);
+        }
+        self.insert(name.to_owned(), None);
+        true
+    }
+
+    /// Forgets a consumer that its client has closed.
+    pub(super) fn remove(&mut self, name: &str) {
+        self.by_name.remove(name);
+    }
+
+    /// Records that a consumer holds an id; returns what was known of it before.
+    pub(super) fn reach(&mut self, name: &str, id: Position) -> Option<Recipient> {
+        let recipient = self.by_name.get_mut(name)?;
+        let before = *recipient;
+        if !before.has_reached(id) {
+            recipient.highest = Some(id);
+        }
+        Some(before)
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.by_name.keys().cloned().collect()
+    }
+}
