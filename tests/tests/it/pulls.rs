@@ -84,7 +84,7 @@ fn pull(offset: i64) -> Value {
 
 #[track_caller]
 fn register(connection: &mut Remoting, class: &str, body: &[u8]) -> Response {
-    let fields = json!({ "consumerGroup": "G", "topic": "T", "className": class, "classCRC": "0" });
+    let fields = json!({ "consumerGroup": "G", "topic": "T", "className": class, "classCRC": "1" });
     connection.ask(REGISTER, &fields, body)
 }
 

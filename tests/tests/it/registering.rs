@@ -214,7 +214,8 @@ fn checksums_that_are_none_are_no_fault() {
         ("7", &even, "0 2"),
         ("7", &odd, "1 3"),
         ("-5", &even, "0 2"),
-        ("0", &odd, "1 3"),
+        // 0 never replaces a registration.
+        ("0", &odd, "0 2"),
     ] {
         let registered = connection.ask(REGISTER, &registration("G", "demo.Swap", crc), &base64(component));
         assert_eq!(registered.code, 0, "{registered:?}");

@@ -46,7 +46,8 @@ pub fn upload_of(header: RegisterFilterClass, body: Bytes, member: u64, from: So
 /// # Errors
 /// What was in force stays then.
 pub fn register(filters: &GroupFilters, upload: &Upload, declared: i32) -> Result<bool, GroupError> {
-    let Taken::InForce(registered) = filters.register(upload)? else { return Ok(false) };
+    let taken = if declared == 0 { filters.register_if_absent(upload) } else { filters.register(upload) };
+    let Taken::InForce(registered) = taken? else { return Ok(false) };
     // RocketMQ compares it with nothing but the one before. 0: its sender could not tell.
     let (declared, actual) = (declared.cast_unsigned(), crc31(&upload.body));
     if !registered.unchanged && declared != 0 && declared != actual {
@@ -58,6 +59,6 @@ pub fn register(filters: &GroupFilters, upload: &Upload, declared: i32) -> Resul
 
 /// What a consumer is told whose filter is in force, or not.
 pub fn remark(is_in_force: bool) -> Option<String> {
-    let superseded = "another member of the group sends its successor, which stays in force";
+    let superseded = "the registered filter stays active: another member of the group sends it as its successor, or classCRC is 0";
     (!is_in_force).then(|| superseded.to_owned())
 }
