@@ -3,9 +3,10 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roaring::RoaringBitmap;
+use weir_extension::clock::Stopwatch;
 use weir_extension::{Mode, TopicSet, Topics};
 
 use crate::config::{MAX_OWN_NAME_BYTES, MAX_OWN_NAMES, MAX_PAGE};
@@ -29,7 +30,9 @@ pub(crate) struct TooSlow(Duration);
 /// Looks at the clock now and then while a pattern is matched.
 pub(crate) struct Timer {
     patience: Duration,
-    deadline: Instant,
+    stopwatch: Stopwatch,
+    /// CPU time so far.
+    spent: Duration,
     work: usize,
 }
 
@@ -38,7 +41,7 @@ impl Timer {
     const LOT: usize = 4096;
 
     pub(crate) fn new(patience: Duration) -> Self {
-        Self { patience, deadline: Instant::now() + patience, work: 0 }
+        Self { patience, stopwatch: Stopwatch::start(false), spent: Duration::ZERO, work: 0 }
     }
 
     /// Notes that a name will be looked at.
@@ -49,7 +52,8 @@ impl Timer {
             return Ok(());
         }
         self.work = 0;
-        if Instant::now() < self.deadline { Ok(()) } else { Err(TooSlow(self.patience)) }
+        self.spent += self.stopwatch.lap();
+        if self.spent < self.patience { Ok(()) } else { Err(TooSlow(self.patience)) }
     }
 }
 

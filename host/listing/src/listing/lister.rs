@@ -4,7 +4,6 @@
 //! Nothing ends a loop in a native library. A call that takes too long has broken for whoever waits for it; its
 //! thread is lost until it comes back, and another call takes its place. How many threads may be lost has a ceiling.
 
-use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +14,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
+use weir_extension::clock::{Monitor, Observed};
 use weir_extension::{
     Broke, BrokeKind, ClassName, Configured, Extensions, Kind, ListRequest, Tally, TopicLister, Topics,
     Trial, Unavailable,
@@ -266,18 +266,22 @@ impl Lister {
         let over = Over::default();
         let (this, of, asked, ended) =
             (Arc::clone(self), Arc::clone(lister), Arc::clone(question), over.clone());
-        let (begins, begun) = oneshot::channel::<Infallible>();
+        let (begins, begun) = oneshot::channel();
         let mut call = tokio::task::spawn_blocking(move || {
-            drop(begins);
+            // The caller may have gone.
+            drop(begins.send(Observed::this_thread()));
             this.call(&of, &asked, &ended)
         });
         // Until then it waits for a thread, which is not the lister's fault.
-        drop(begun.await);
-        let done = match tokio::time::timeout(self.patience, &mut call).await {
-            Ok(done) => done,
-            Err(_elapsed) if over.comes_first() => return Err(self.give_up(lister, call)),
-            // It comes back just now.
-            Err(_elapsed) => call.await,
+        let thread = begun.await.ok();
+        let done = tokio::select! {
+            biased;
+            done = &mut call => done,
+            () = active_for(thread, self.patience) => match over.comes_first() {
+                true => return Err(self.give_up(lister, call)),
+                // It comes back just now.
+                false => call.await,
+            },
         };
         self.unless_panicked(done).unwrap_or(Err(ListError::Stopped))
     }
@@ -363,6 +367,18 @@ impl Lister {
         // Dropping an instance is a call into the extension: not under the lock.
         drop(idle);
         drop(others);
+    }
+}
+
+/// Resolves when a thread has run or blocked for this long. Waiting for a processor does not count.
+async fn active_for(thread: Option<Observed>, limit: Duration) {
+    let Some(thread) = thread else { return std::future::pending().await };
+    let interval = (limit / 20).min(Duration::from_millis(500));
+    // Most calls end within the first interval, and are never sampled.
+    tokio::time::sleep(interval).await;
+    let mut monitor = Monitor::start(thread);
+    while interval + monitor.sample() < limit {
+        tokio::time::sleep(interval).await;
     }
 }
 
