@@ -11,7 +11,7 @@ use wasmtime::{Result, bail};
 use crate::component::Tier;
 
 /// Part of what compiled code is kept under: grows when checks are put elsewhere.
-pub(super) const REVISION: u32 = 1;
+pub(super) const REVISION: u32 = 2;
 
 /// `loop`, without a type, `end`.
 const CHECK: [u8; 3] = [0x03, 0x40, 0x0b];
@@ -108,7 +108,8 @@ fn function(mut from: BinaryReader<'_>, at: Context, to: &mut Vec<u8>) -> Result
     let mut depth = 0_u32;
     while !operators.eof() {
         let (operator, offset) = operators.read_with_offset()?;
-        if (is_long && may_return(&operator, depth)?) || (at.tier == Tier::Winch && is_bulk(&operator)) {
+        let may_take_long = may_collect(&operator) || (at.tier == Tier::Winch && is_bulk(&operator));
+        if may_take_long || (is_long && may_return(&operator, depth)?) {
             to.extend_from_slice(from.read_bytes(offset - from.original_position())?);
             to.extend_from_slice(&CHECK);
         }
@@ -146,6 +147,21 @@ fn may_return(operator: &Operator<'_>, depth: u32) -> Result<bool> {
         }
         _ => false,
     })
+}
+
+/// Whether it allocates on the garbage-collected heap. When that is nearly full, every allocation copies all of it.
+fn may_collect(operator: &Operator<'_>) -> bool {
+    matches!(
+        operator,
+        Operator::StructNew { .. }
+            | Operator::StructNewDefault { .. }
+            | Operator::ArrayNew { .. }
+            | Operator::ArrayNewDefault { .. }
+            | Operator::ArrayNewFixed { .. }
+            | Operator::ArrayNewData { .. }
+            | Operator::ArrayNewElem { .. }
+            | Operator::Throw { .. }
+    )
 }
 
 /// Whether it takes as long as an operand says.

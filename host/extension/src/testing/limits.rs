@@ -140,6 +140,22 @@ fn work_on_the_way_back_from_a_recursion_is_cut() {
     cut("a tail call", &wat::parse_str(wat).unwrap(), LIMITS, BrokeKind::Deadline, "its deadline");
 }
 
+/// Each call allocates twice the memory limit.
+#[test]
+fn garbage_is_collected_and_live_objects_count_as_memory() {
+    let types =
+        "(type $bytes (array i8)) (type $node (struct (field (ref $bytes)) (field (mut (ref null $node)))))
+        (global $last (mut (ref null $node)) (ref.null $node))";
+    let allocate = |next: &str| {
+        format!("(global.set $last (struct.new $node (array.new_default $bytes (i32.const 1048576)) {next}))")
+    };
+    let cycle = allocate("(ref.null $node)") + "(struct.set $node 1 (global.get $last) (global.get $last))";
+    let loaded = Bench::new().component(&judging(types, &cycle.repeat(128)), PATIENT).unwrap();
+    assert_eq!(judged(&*loaded, 1).unwrap(), [Verdict::Accept]);
+    let list = judging(types, &allocate("(global.get $last)").repeat(128));
+    cut("keeps all", &list, PATIENT, BrokeKind::Memory, "67108864 bytes of memory");
+}
+
 #[test]
 fn growth_is_cut() {
     let memory =
