@@ -188,7 +188,7 @@ impl World {
     async fn bind(&self, class: Option<&str>) {
         let broker = &self.rig.broker;
         match class {
-            Some(class) => _ = broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap(),
+            Some(class) => broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap(),
             // There may be none.
             None => drop(broker.remove_binding(&Target::Topic(self.topic.name().clone()), Some("s")).await),
         }
@@ -300,7 +300,7 @@ impl World {
             Step::Read => self.read().await,
             Step::Acknowledge { .. } | Step::AcknowledgeUpTo { .. } if n_handles == 0 => {}
             Step::Acknowledge { by, delivery, bits } => {
-                self.acknowledge(by, delivery % n_handles, bits).await
+                self.acknowledge(by, delivery % n_handles, bits).await;
             }
             Step::AcknowledgeUpTo { by, delivery, message, is_lost } => {
                 self.acknowledge_up_to(by, delivery % n_handles, message, is_lost).await;
