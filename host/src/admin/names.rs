@@ -159,7 +159,19 @@ impl<S: Send + Sync> FromRequestParts<S> for Class {
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Params<T> {
     type Rejection = Refusal;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refusal> {
-        let query = Query::<T>::from_request_parts(parts, state).await;
+        let query = Query::<T>::from_request_parts(parts, state).await.or_else(|error| {
+            // Pulsar takes booleans in any case, and Python sends `True`.
+            let is_boolean = |value: &str| ["true", "false"].iter().any(|it| it.eq_ignore_ascii_case(value));
+            let pairs =
+                parts.uri.query().unwrap_or_default().split('&').map(|pair| match pair.split_once('=') {
+                    Some((name, value)) if is_boolean(value) => {
+                        format!("{name}={}", value.to_ascii_lowercase())
+                    }
+                    _ => pair.to_owned(),
+                });
+            let uri = format!("/?{}", pairs.collect::<Vec<_>>().join("&")).parse().ok();
+            uri.and_then(|uri| Query::try_from_uri(&uri).ok()).ok_or(error)
+        });
         let Query(params) = query.map_err(|error: QueryRejection| Refusal::from(error))?;
         Ok(Self(params))
     }

@@ -290,11 +290,17 @@ impl Policies {
         {
             return Some("managedLedgerOffloadBucket");
         }
+        let effective = |configured: &str, variables: [&str; 2]| match configured {
+            "" => variables.iter().find_map(|name| std::env::var(name).ok()).unwrap_or_default(),
+            configured => configured.to_owned(),
+        };
+        let region = effective(&offload.region, ["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let endpoint = effective(&offload.endpoint, ["AWS_ENDPOINT_URL", "AWS_ENDPOINT"]);
         // Pulsar has each of these several times, with the prefixes of its drivers.
         let configured = [
             ("OffloadBucket", own_bucket),
-            ("OffloadRegion", &offload.region),
-            ("ServiceEndpoint", &offload.endpoint),
+            ("OffloadRegion", &region),
+            ("ServiceEndpoint", &endpoint),
             ("fileSystemURI", &offload.to),
             ("fileSystemProfilePath", ""),
             ("CredentialId", ""),

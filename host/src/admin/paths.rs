@@ -4,7 +4,9 @@
 //! - Pulsar's admin clients form-encode a topic's name, so `+` is a space.
 //! - They form-encode a subscription's name below a topic twice, and below a namespace once.
 //!
-//! A client that percent-encodes a name only once still reaches it, if nothing exists under Pulsar's reading.
+//! A client that percent-encodes a name only once still reaches it, if nothing exists under Pulsar's reading. For calls
+//! that change something this holds only without a `User-Agent`, as weir's own client calls: a repeated deletion by a
+//! Pulsar client must not find another name.
 //!
 //! Source: Pulsar `BaseResource.addParts`, `TopicsImpl` and `PersistentTopics`.
 
@@ -12,7 +14,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::Uri;
+use axum::http::{Uri, header};
 use weir_broker::{Broker, TopicName};
 use weir_extension::names::MAX_NAME_BYTES;
 
@@ -26,6 +28,7 @@ pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Re
     let (as_pulsar, as_sent) = (Target::of(&path), Target::of(&sent));
     if let (Some(as_pulsar), Some(as_sent)) = (as_pulsar, as_sent)
         && as_pulsar != as_sent
+        && (request.method().is_safe() || !request.headers().contains_key(header::USER_AGENT))
         && as_sent.existing(broker).await > as_pulsar.existing(broker).await
     {
         path = sent;

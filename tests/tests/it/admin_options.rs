@@ -117,6 +117,11 @@ fn a_name_that_is_encoded_only_once_is_still_found() {
     let subscriptions = |topic: &str| weir.get(&format!("{TOPICS}/{topic}/subscriptions"));
     assert_eq!(subscriptions("a+b"), json!(["c+d"]));
     let _ = weir.call("POST", &format!("{TOPICS}/a+b/subscription/c+d/skip_all"), b"").ok();
+    let agent = [("User-Agent", "Pulsar-Java-v4.2.4")];
+    let deleted =
+        weir_tests::http::call(weir.admin, "DELETE", &format!("{TOPICS}/a+b"), &agent, b"").unwrap();
+    assert_eq!(deleted.status, 404, "a Pulsar client means the topic with a space");
+    assert_eq!(weir.call("GET", &format!("{TOPICS}/a+b/stats?excludeConsumers=True"), b"").status, 200);
     // Where both exist, Pulsar's reading wins.
     let _ = weir.call("PUT", &format!("{TOPICS}/a%20b"), b"").ok();
     assert_eq!(subscriptions("a+b"), json!([]));

@@ -25,6 +25,8 @@ pub(super) struct Room {
     budget: Arc<Semaphore>,
     /// Memory that only small answers can use.
     reserve: Arc<Semaphore>,
+    /// The size of `budget`. An answer that fits only together with the reserve takes all of it.
+    units: usize,
     /// The largest small answer, in units.
     small: usize,
     bytes: usize,
@@ -47,11 +49,23 @@ impl Room {
         let reserved = if queue_length == 0 { 0 } else { units / RESERVE_DIVISOR };
         let small = reserved / SMALL_ANSWERS;
         let reserved = small * SMALL_ANSWERS;
-        let (bytes, units) = (memory.bytes() - reserved * UNIT, units - reserved);
+        let (bytes, units) = (memory.bytes(), units - reserved);
         let reserve = Arc::new(Semaphore::new(reserved));
         let queue = Semaphore::new(queue_length.min(Semaphore::MAX_PERMITS));
         let budget = Arc::new(Semaphore::new(units));
-        Self { budget, reserve, small, bytes, copies: 2, left_free: 0, key, queue, queue_length, patience }
+        Self {
+            budget,
+            reserve,
+            units,
+            small,
+            bytes,
+            copies: 2,
+            left_free: 0,
+            key,
+            queue,
+            queue_length,
+            patience,
+        }
     }
 
     /// Room for so much, as `key` says, without a queue, of what is not copied; and the same room for those who come
@@ -81,7 +95,8 @@ impl Room {
     /// When there is never so much, too many wait already, or it takes too long.
     pub(super) async fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ListError> {
         let too_large = ListError::AnswerTooLarge { bytes, limit: self.bytes, key: self.key };
-        let units = u32::try_from(bytes.div_ceil(UNIT)).map_err(|_it_is_too_large| too_large.clone())?;
+        let units = u32::try_from(bytes.div_ceil(UNIT).min(self.units))
+            .map_err(|_it_is_too_large| too_large.clone())?;
         if bytes > self.bytes {
             return Err(too_large);
         }

@@ -86,3 +86,11 @@ async fn a_small_answer_does_not_wait_behind_large_ones() {
     drop(large.await.unwrap().unwrap());
     assert!(!listing.is_short_of_memory());
 }
+
+#[tokio::test]
+async fn the_reserve_does_not_lower_the_largest_answer() {
+    let listing = listing(Config { memory: ByteSize(1 << 20), ..Config::default() });
+    drop(listing.room(1 << 20).await.unwrap());
+    let error = listing.room((1 << 20) + 1).await.err().unwrap();
+    assert!(matches!(error, ListError::AnswerTooLarge { limit: 1_048_576, .. }), "{error:?}");
+}
