@@ -11,6 +11,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
@@ -73,12 +75,34 @@ pub(crate) struct EvictingSocket<S> {
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> EvictingSocket<S> {
+/// A TCP connection, or its writing half.
+pub(crate) trait Tcp {
+    fn stream(&self) -> &TcpStream;
+}
+
+impl Tcp for TcpStream {
+    fn stream(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Tcp for OwnedWriteHalf {
+    fn stream(&self) -> &TcpStream {
+        self.as_ref()
+    }
+}
+
+impl<S: Tcp> EvictingSocket<S> {
     pub(crate) fn new(socket: S, blocks_others: BlocksOthers) -> Self {
         Self { socket, blocks_others, stalled: None }
     }
 
-    fn check(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn check(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.stalled = None;
             return written;
@@ -86,6 +110,11 @@ impl<S> EvictingSocket<S> {
         let timer = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT)));
         while timer.as_mut().poll(cx).is_ready() {
             if (self.blocks_others)() {
+                // The kernel reports a socket as writable only when much of its buffer is free, but takes bytes sooner.
+                if let Ok(written) = rustix::io::writev(self.socket.stream(), bytes) {
+                    self.stalled = None;
+                    return Poll::Ready(Ok(written));
+                }
                 let reason = "the peer does not read its responses, and other connections wait for memory";
                 tracing::warn!(reason, "closing a connection");
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
@@ -102,11 +131,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for EvictingSocket<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for EvictingSocket<S> {
+impl<S: AsyncWrite + Tcp + Unpin> AsyncWrite for EvictingSocket<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.socket).poll_write(cx, bytes);
-        this.check(cx, written)
+        this.check(cx, &[io::IoSlice::new(bytes)], written)
     }
 
     fn poll_write_vectored(
@@ -116,7 +145,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EvictingSocket<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.socket).poll_write_vectored(cx, bytes);
-        this.check(cx, written)
+        this.check(cx, bytes, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -134,15 +163,35 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EvictingSocket<S> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+
+    async fn connection() -> (TcpStream, TcpStream) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let far = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        (listener.accept().await.unwrap().0, far)
+    }
+
+    #[tokio::test]
+    async fn a_slow_peer_that_keeps_reading_is_not_evicted() {
+        let (near, mut far) = connection().await;
+        let (checked, mut checks) = tokio::sync::mpsc::unbounded_channel();
+        let mut socket = EvictingSocket::new(near, Arc::new(move || checked.send(()).is_ok()));
+        let writing = tokio::spawn(async move { socket.write_all(&vec![0; 64 << 20]).await });
+        // Less between two checks than makes the socket writable.
+        for _ in 0..3 {
+            far.read_exact(&mut vec![0; 512 << 10]).await.unwrap();
+            checks.recv().await.expect("the writer is still there");
+        }
+        assert!(!writing.is_finished());
+    }
 
     #[tokio::test]
     async fn a_stalled_peer_is_evicted_only_while_another_connection_waits() {
         let budget = Arc::new(BufferBudget::default());
         let held = budget.reserve(usize::MAX).await;
-        let (near, _far) = tokio::io::duplex(1);
+        let (near, _far) = connection().await;
         let (checked, mut checks) = tokio::sync::mpsc::unbounded_channel();
         let watched = Arc::clone(&budget);
         let blocks_others = move || {
@@ -153,7 +202,7 @@ mod tests {
         let mut socket = EvictingSocket::new(near, Arc::new(blocks_others));
         let writing = tokio::spawn(async move {
             let _held = held;
-            socket.write_all(b"unread").await
+            socket.write_all(&vec![0; 64 << 20]).await
         });
         assert_eq!(checks.recv().await, Some(false));
         assert!(!writing.is_finished());

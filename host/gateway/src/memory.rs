@@ -12,8 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 
-/// How long one frame may take to be received or sent while other connections wait for memory.
+/// How long [`PROGRESS_BYTES`] of a frame may take to be received or sent while other connections wait for memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The number of bytes that count as progress.
+pub const PROGRESS_BYTES: usize = 256 << 10;
 
 /// Bytes of requests of all connections that are being received or processed.
 const TOTAL_REQUEST_BYTES: usize = 128 << 20;

@@ -14,7 +14,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
-use crate::memory::Memory;
+use crate::memory::{Memory, PROGRESS_BYTES};
 
 /// The buffer in which small frames are gathered to one write. Larger frames pass it by.
 const WRITE_BUFFER: usize = 64 * 1024;
@@ -155,14 +155,17 @@ async fn write(
     memory: Option<&Memory>,
 ) -> io::Result<()> {
     let Some(memory) = memory else { return write_all(socket, bytes, patience).await };
-    tokio::select! {
-        biased;
-        written = write_all(socket, bytes, patience) => written,
-        () = memory.stall_timeout() => {
-            tracing::info!("closing a connection that does not read while others wait for memory");
-            Err(io::ErrorKind::TimedOut.into())
+    for bytes in bytes.chunks(PROGRESS_BYTES) {
+        tokio::select! {
+            biased;
+            written = write_all(socket, bytes, patience) => written?,
+            () = memory.stall_timeout() => {
+                tracing::info!("closing a connection that does not read while others wait for memory");
+                return Err(io::ErrorKind::TimedOut.into());
+            }
         }
     }
+    Ok(())
 }
 
 /// As long as it takes, if only some of it goes out within `patience` at a time.

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use weir_wire::rocketmq::{Decoder, Frame, Limits};
 
 use super::large::{self, Ended, Large};
-use crate::memory::{Reservation, Share, attach};
+use crate::memory::{PROGRESS_BYTES, Reservation, Share, attach};
 
 /// Room that is made in the read buffer for each read.
 const READ_BUFFER: usize = 32 * 1024;
@@ -84,18 +84,21 @@ impl Frames {
         frame.extend_from_slice(&self.buffer);
         self.buffer.clear();
         let mut rest = (&mut self.socket).take((size - frame.len()) as u64);
-        let read = async {
-            while frame.len() < size {
-                if rest.read_buf(&mut frame).await? == 0 {
-                    return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+        while frame.len() < size {
+            let goal = size.min(frame.len() + PROGRESS_BYTES);
+            let read = async {
+                while frame.len() < goal {
+                    if rest.read_buf(&mut frame).await? == 0 {
+                        return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+                    }
                 }
+                Ok(())
+            };
+            tokio::select! {
+                biased;
+                read = read => read?,
+                () = self.memory.budget().stall_timeout() => return Err(Ended::Stalled),
             }
-            Ok(())
-        };
-        tokio::select! {
-            biased;
-            read = read => read?,
-            () = self.memory.budget().stall_timeout() => return Err(Ended::Stalled),
         }
         Ok(RawFrame { bytes: frame.into(), reservation: Some(reservation) })
     }

@@ -35,7 +35,7 @@ pub enum Ended {
     #[error(transparent)]
     Violation(#[from] DecodeError),
     /// The peer sends a frame too slowly.
-    #[error("a frame stayed incomplete for {STALL_TIMEOUT:?} while other connections waited for memory")]
+    #[error("a frame made no progress for {STALL_TIMEOUT:?} while other connections waited for memory")]
     Stalled,
 }
 
