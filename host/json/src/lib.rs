@@ -75,4 +75,14 @@ mod tests {
             assert!(error.contains(cause), "{error}");
         }
     }
+
+    #[test]
+    fn fuzz_what_serde_json_reads_is_read_alike() {
+        weir_fuzz::fuzz(&[3, 126, 140].map(|depth| nested(depth).to_string().into_bytes()), |bytes, _| {
+            let read = from_slice::<Value>(bytes);
+            if let Ok(value) = serde_json::from_slice::<Value>(bytes) {
+                assert_eq!(read.unwrap(), value);
+            }
+        });
+    }
 }

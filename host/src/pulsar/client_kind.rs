@@ -122,4 +122,11 @@ mod tests {
         let refused = is_masked("", false, Some("yes"), false).unwrap_err();
         assert_eq!(refused.text, "the consumer property weir.batch-index-ack must be true or false");
     }
+
+    #[test]
+    fn fuzz_any_version_gets_a_form() {
+        weir_fuzz::fuzz(&["Pulsar-Java-v4.2.4-x".into(), "2.10.6".into()], |bytes, _| {
+            assert_eq!(is_masked(&String::from_utf8_lossy(bytes), true, Some("true"), false), Ok(true));
+        });
+    }
 }

@@ -168,4 +168,19 @@ mod tests {
             "the body is packed by codec 4; zlib (0, 3), LZ4 (1) and zstd (2) are read"
         );
     }
+
+    #[test]
+    fn fuzz_any_body_stays_within_its_limit() {
+        let body = b"a weir ".repeat(100);
+        let seeds = [compress(&body).to_vec(), lz4(&body).to_vec(), zstd::bulk::compress(&body, 3).unwrap()];
+        weir_fuzz::fuzz(&seeds, |bytes, _| {
+            for flags in [PACKED, PACKED | 0x100, PACKED | 0x200] {
+                if verify(flags, bytes, 1 << 20).is_ok()
+                    && let Ok(unpacked) = decompress(flags, &Bytes::copy_from_slice(bytes), 1 << 20)
+                {
+                    assert!(unpacked.len() <= 1 << 20);
+                }
+            }
+        });
+    }
 }

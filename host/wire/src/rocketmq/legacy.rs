@@ -141,4 +141,17 @@ mod tests {
             assert_eq!(convert(&message, V4_2_0, 1).unwrap(), stored(expected, 0, b"x"));
         }
     }
+
+    #[test]
+    fn fuzz_any_message_is_converted_or_refused() {
+        let packed = zstd::bulk::compress(&b"a weir ".repeat(100), 3).unwrap();
+        let seeds = [stored("[::1]:1", ZSTD, &packed).to_vec(), stored("127.0.0.1:1", LZ4, b"none").to_vec()];
+        weir_fuzz::fuzz(&seeds, |bytes, _| {
+            if needs_conversion(bytes, V4_2_0)
+                && let Ok(converted) = convert(bytes, V4_2_0, 4096)
+            {
+                assert!(!needs_conversion(&converted, V4_2_0));
+            }
+        });
+    }
 }

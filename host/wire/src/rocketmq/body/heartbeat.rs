@@ -277,4 +277,12 @@ mod tests {
         assert!(heartbeat.consumer_data_set.is_empty());
         assert!(from_body::<Heartbeat>(b"{").is_err());
     }
+
+    #[test]
+    fn fuzz_any_heartbeat_is_read_or_refused() {
+        let seed = br#"{"clientID":"c","consumerDataSet":[{"consumeFromWhere":4,"consumeType":1,"groupName":"g",
+            "messageModel":"CLUSTERING","subscriptionDataSet":[{"codeSet":["1",2],"subVersion":"17","topic":"T"}]}]}"#;
+        assert_eq!(from_body::<Heartbeat>(seed).unwrap().consumer_data_set[0].group_name, "g");
+        weir_fuzz::fuzz(&[seed.to_vec()], |bytes, _| drop(from_body::<Heartbeat>(bytes)));
+    }
 }
