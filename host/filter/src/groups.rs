@@ -127,7 +127,7 @@ pub struct Upload {
 pub enum Taken {
     /// It is in force.
     InForce(Registered),
-    /// Another version stays in force: a member of the group sends it as the successor, or the upload may not replace it.
+    /// Another version stays active: a member of the group sends it as the successor, or the upload may not replace it.
     Superseded,
 }
 

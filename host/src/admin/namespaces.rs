@@ -150,7 +150,7 @@ struct DeleteParams {
     force: bool,
 }
 
-/// Pulsar says 409 where something holds others, and 412 where somebody uses it. By default it rejects `force` too.
+/// Pulsar answers 409 if the resource is not empty, and 412 if it is in use. By default it rejects `force` too.
 fn not_empty(error: BrokerError, force: bool) -> Refusal {
     match error {
         BrokerError::InUse(reason) if force => {

@@ -13,7 +13,7 @@ use super::errors::Refusal;
 use super::{paths, properties};
 use crate::config::nearest;
 
-/// Those that have an effect on one call or another: whoever adds a parameter to a call adds it here.
+/// Every parameter that has an effect on some call. Add new parameters here.
 pub(super) const TAKEN: &[&str] = &[
     "after",
     "again",
@@ -125,12 +125,11 @@ mod tests {
 
     #[test]
     fn only_slips_of_the_pen_are_taken_for_one() {
-        /// Sent by Pulsar's clients.
-        const PULSARS: [&str; 10] = [
+        /// Sent by Pulsar's clients, and without effect here.
+        const PULSARS: [&str; 9] = [
             "authoritative",
             "createLocalTopicOnly",
             "deleteSchema",
-            "getEarliestTimeInBacklog",
             "getPreciseBacklog",
             "getTotalNonContiguousDeletedMessagesRange",
             "metadata",

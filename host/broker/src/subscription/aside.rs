@@ -191,7 +191,7 @@ impl Aside {
         rows.into_iter().collect()
     }
 
-    /// The cursor was moved to `target`: what lies from there on is open again, and set aside no more.
+    /// The cursor was moved to `target`: messages from there on leave quarantine and are delivered again.
     /// `on_disk` are the rows that the disk has.
     pub(crate) fn seek(&mut self, target: &Target, on_disk: BTreeSet<MessagePlace>, version: u64) {
         let mut all = on_disk;

@@ -103,7 +103,7 @@ async fn a_message_stays_where_it_began_although_its_key_has_another_owner() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_said_of_the_first_piece_is_said_of_all() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
-    let pieces = ["no|a 1/3", "|b 1/2", "|a 2/3", "no|b 2/2", "later|c 1/2", "|a 3/3", "no|c 2/2", "|d 2/2"];
+    let pieces = ["no|a 1/3", "|b 1/2", "|a 2/3", "no|b 2/2", "|d 2/2", "later|c 1/2", "|a 3/3", "no|c 2/2"];
     publish(&topic, pieces.map(piece)).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     // Of `d` the first piece was never there.

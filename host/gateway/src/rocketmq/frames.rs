@@ -115,7 +115,7 @@ impl Frames {
         Ok(large)
     }
 
-    /// What a frame says; `None` if that cannot be read, which need not concern whoever passes it on.
+    /// The decoded frame; `None` if it cannot be decoded. Such a frame can still be forwarded.
     pub(super) fn read(&self, frame: &Bytes) -> Option<Frame> {
         let read = self.decoder.read(frame.clone());
         read.inspect_err(|error| tracing::debug!(%error, "a frame is passed on unread")).ok()
