@@ -180,9 +180,20 @@ mod tests {
         let mut socket = EvictingSocket::new(near, Arc::new(move || checked.send(()).is_ok()));
         let writing = tokio::spawn(async move { socket.write_all(&vec![0; 64 << 20]).await });
         // Less between two checks than makes the socket writable.
-        for _ in 0..3 {
-            far.read_exact(&mut vec![0; 512 << 10]).await.unwrap();
-            checks.recv().await.expect("the writer is still there");
+        let reading = async {
+            loop {
+                far.read_exact(&mut vec![0; 32 << 10]).await.expect("the connection stays open");
+                tokio::time::sleep(STALL_TIMEOUT / 20).await;
+            }
+        };
+        let checking = async {
+            for _ in 0..3 {
+                checks.recv().await.expect("the writer is still there");
+            }
+        };
+        tokio::select! {
+            () = reading => {}
+            () = checking => {}
         }
         assert!(!writing.is_finished());
     }
