@@ -289,7 +289,7 @@ impl Peer {
             let frame = frames.decoder().read(bytes).map_err(large::Ended::from)?;
             if frame.is_response() {
                 match self.asked.lock().remove(&frame.opaque) {
-                    // Whoever asked may wait no more.
+                    // The requester may have stopped waiting.
                     Some(asked) => drop(asked.send(frame)),
                     None => debug!(opaque = frame.opaque, "a response came; nothing was asked"),
                 }
