@@ -1,11 +1,13 @@
-//! weir beside a real Pulsar standalone: one machine, one run, the same bytes from the same client.
+//! Benchmark of weir against a real Pulsar standalone, on the same machine, in the same run, with the same
+//! client and data.
 //!
-//! Both answer a producer before the disk has what it sent, as Pulsar's release does it. Rounds take both in turn,
-//! so that a machine that changes its speed changes it for both; the first round, in which the JVM learns, does not
-//! count. Rates are medians of rounds, CPU seconds are of all of them: the server's own, for a million messages.
+//! Both servers acknowledge a publish before it reaches the disk, which is the default in Pulsar's release.
+//! Rounds alternate between the servers, so changes in machine speed affect both. The first round warms up
+//! the JVM and is not counted. Rates are medians over the rounds. CPU time is the server's own over all
+//! counted rounds, per million messages.
 //!
-//! Run by `make bench-pulsar`, which needs Maven Central the first time and some 3 GiB of memory; exits with 1 when a
-//! bar is not held, after all has been printed.
+//! Run with `make bench-pulsar`, which needs about 3 GiB of memory and, on the first run, Maven Central.
+//! Prints all results, then exits with 1 if a target was missed.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -25,23 +27,24 @@ use weir_tests::weir::{Home, Weir};
 const ROUNDS: usize = 3;
 const CLASS: &str = "demo.UrgentWest";
 
-/// A tenth passes the filter, the last one among it.
+/// Properties of messages that pass the filter: one in ten, including the last message.
 const PASSING: &[(&str, &str)] = &[("region", "us-west"), ("priority", "7")];
 const OTHERS: &[(&str, &str)] = &[("region", "eu-west"), ("priority", "7")];
 
-/// Partitioned topics, and partitions of each: what a pattern finds.
+/// Number of partitioned topics in the listing benchmark. Each pattern matches the `PARTITIONS` partitions of
+/// one topic.
 const TOPICS: usize = 1000;
 const PARTITIONS: usize = 100;
 const ASKERS: usize = 50;
 
-/// A server as this bench sees it.
+/// A server under test.
 struct Server {
     pulsar: SocketAddr,
     admin: SocketAddr,
     pid: u32,
-    /// Seconds from its beginning until it served clients; what this bench then needs of it does not count.
+    /// Seconds from process start until the server accepted clients, excluding the benchmark's own setup.
     ready: f64,
-    /// One of these; it ends when it is dropped.
+    /// Exactly one of `weir` and `_pulsar` is set. Dropping it stops the server.
     weir: Option<Weir>,
     _pulsar: Option<Standalone>,
 }
@@ -56,7 +59,7 @@ fn weir() -> Option<Server> {
     Some(Server { pulsar, admin, pid, ready, weir: Some(weir), _pulsar: None })
 }
 
-/// Pulsar's release, with the same filter as a class of its own.
+/// Starts the Pulsar release with the same filter implemented as a Java class.
 fn pulsar() -> Option<Server> {
     let lister = "pulsarResourcesExtendedClassName=org.apache.pulsar.broker.DefaultPulsarResourcesExtended";
     let settings =
@@ -78,24 +81,24 @@ fn pulsar() -> Option<Server> {
 
 impl Server {
     fn resident(&self) -> f64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a Linux machine");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("the server is running");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the process status has VmRSS (Linux only)");
         line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1024.0
     }
 }
 
-/// What is published to a topic, and then consumed.
+/// A workload that is published to a topic and then consumed.
 struct Load {
     name: &'static str,
     size: usize,
-    /// Of an entry.
+    /// Messages per entry.
     messages: u64,
     count: u64,
     filtered: bool,
-    /// weir's rate over Pulsar's, at least.
+    /// Target for the minimum ratio of weir's rate to Pulsar's.
     publish: Option<f64>,
     consume: Option<f64>,
-    /// Pulsar's processor time for a million consumed over weir's, at least.
+    /// Target for the minimum ratio of Pulsar's CPU time to weir's, per million consumed messages.
     cpu: Option<f64>,
 }
 
@@ -110,7 +113,7 @@ const SINGLY: Load = Load {
     cpu: None,
 };
 const BATCHES: Load = Load {
-    name: "100 B, in batches",
+    name: "100 B, batched",
     messages: 1000,
     count: 1000,
     publish: Some(1.5),
@@ -119,20 +122,21 @@ const BATCHES: Load = Load {
     ..SINGLY
 };
 const LARGE_BATCHES: Load =
-    Load { name: "1 KiB, in batches", size: 1024, messages: 100, count: 2000, ..BATCHES };
+    Load { name: "1 KiB, batched", size: 1024, messages: 100, count: 2000, ..BATCHES };
 const FILTERED: Load =
-    Load { name: "100 B, a tenth passes", filtered: true, consume: Some(30.0), cpu: Some(30.0), ..SINGLY };
+    Load { name: "100 B, 10% pass", filtered: true, consume: Some(30.0), cpu: Some(30.0), ..SINGLY };
 
-/// Of batches a tenth passes as a whole: Pulsar asks its filter once for each, weir for each message.
+/// In the filtered batch workloads, one batch in ten passes as a whole. Pulsar calls its filter once per
+/// batch; weir calls it once per message.
 const LOADS: [Load; 8] = [
     SINGLY,
     Load { name: "1 KiB", size: 1024, ..SINGLY },
     BATCHES,
     LARGE_BATCHES,
     FILTERED,
-    Load { name: "1 KiB, a tenth passes", size: 1024, ..FILTERED },
-    Load { name: "100 B, a tenth of batches", filtered: true, consume: None, cpu: None, ..BATCHES },
-    Load { name: "1 KiB, a tenth of batches", filtered: true, consume: None, cpu: None, ..LARGE_BATCHES },
+    Load { name: "1 KiB, 10% pass", size: 1024, ..FILTERED },
+    Load { name: "100 B, 10% of batches pass", filtered: true, consume: None, cpu: None, ..BATCHES },
+    Load { name: "1 KiB, 10% of batches pass", filtered: true, consume: None, cpu: None, ..LARGE_BATCHES },
 ];
 
 impl Load {
@@ -140,7 +144,7 @@ impl Load {
         let payload = vec![b'x'; self.size];
         let batch = |properties| {
             let messages =
-                vec![(properties, payload.as_slice()); usize::try_from(self.messages).expect("few")];
+                vec![(properties, payload.as_slice()); usize::try_from(self.messages).expect("the batch size fits in usize")];
             batch_entry_with("p", 0, properties, &messages)
         };
         let properties = (0..10).map(|n| if n == 9 { PASSING } else { OTHERS });
@@ -151,7 +155,8 @@ impl Load {
         }
     }
 
-    /// Publishes a topic and consumes it: messages a second both ways, and the processor time that each took.
+    /// Publishes to a topic and consumes it. Returns the publish and consume rates in messages per second,
+    /// followed by the CPU seconds of each phase.
     fn turn(&self, server: &Server, round: usize) -> [f64; 4] {
         let namespace = if self.filtered && server.weir.is_none() { "filtered" } else { "default" };
         let kind: String = self.name.chars().filter(char::is_ascii_alphanumeric).collect();
@@ -167,7 +172,7 @@ impl Load {
         let delivered = if self.filtered { self.count / 10 } else { self.count };
         let consumed = load::consume(server.pulsar, &topic, "s", delivered, self.messages);
         let after = process::cpu(server.pid);
-        #[expect(clippy::cast_precision_loss, reason = "a bench is short")]
+        #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
         let messages = (self.count * self.messages) as f64;
         [
             messages / published.as_secs_f64(),
@@ -178,7 +183,7 @@ impl Load {
     }
 }
 
-/// A figure of both, and whether the ratio is what it is to be.
+/// Outcome of one row of the result table.
 struct Line {
     held: bool,
 }
@@ -187,15 +192,15 @@ fn line(what: &str, weir: f64, pulsar: f64, ratio: f64, bar: Option<f64>) -> Lin
     print(what, [weir, pulsar, ratio], bar.map(|bar| (format!("{bar}x"), ratio >= bar)))
 }
 
-/// A time of both, and the most that weir's may be.
+/// Prints a duration for both servers and checks weir's against the limit `max`.
 fn at_most(what: &str, weir: f64, pulsar: f64, most: f64) -> Line {
     print(what, [weir, pulsar, pulsar / weir], Some((most.to_string(), weir <= most)))
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn print(what: &str, [weir, pulsar, ratio]: [f64; 3], bar: Option<(String, bool)>) -> Line {
     let held = bar.as_ref().is_none_or(|(_, held)| *held);
-    let said = bar.map(|(bar, _)| format!("bar {bar} {}", if held { "held" } else { "NOT HELD" }));
+    let said = bar.map(|(bar, _)| format!("target {bar} {}", if held { "met" } else { "MISSED" }));
     println!("{what:<56}{weir:>12.2}{pulsar:>12.2}{ratio:>9.1}x  {}", said.unwrap_or_default());
     Line { held }
 }
@@ -212,7 +217,7 @@ fn loads(servers: &[Server; 2]) -> Vec<Line> {
                 }
             }
         }
-        #[expect(clippy::cast_precision_loss, reason = "a bench is short")]
+        #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
         let millions = (load.count * load.messages) as f64 * ROUNDS as f64 / 1e6;
         let rate = |of: usize, at: usize| median(turns[of].iter().map(|turn| turn[at])) / 1000.0;
         let cpu =
@@ -225,15 +230,15 @@ fn loads(servers: &[Server; 2]) -> Vec<Line> {
             }
             let name = format!("{what} {}", load.name);
             let [ours, theirs] = [rate(0, at), rate(1, at)];
-            lines.push(line(&format!("{name}: thousands a second"), ours, theirs, ours / theirs, rate_bar));
+            lines.push(line(&format!("{name}: 1000 msg/s"), ours, theirs, ours / theirs, rate_bar));
             let [ours, theirs] = [cpu(0, at + 2), cpu(1, at + 2)];
-            lines.push(line(&format!("{name}: CPU s a million"), ours, theirs, theirs / ours, cpu_bar));
+            lines.push(line(&format!("{name}: CPU s per 1M msg"), ours, theirs, theirs / ours, cpu_bar));
         }
     }
     lines
 }
 
-/// From publishing to delivery at a thousand messages a second, in milliseconds.
+/// Measures publish-to-delivery latency at 1000 messages per second, in milliseconds.
 fn delivery(servers: &[Server; 2]) -> Vec<Line> {
     let topic = "persistent://public/default/steady";
     let mut all = servers.each_ref().map(|server| (Ends::new(server.pulsar, topic), Vec::new()));
@@ -248,12 +253,13 @@ fn delivery(servers: &[Server; 2]) -> Vec<Line> {
     let mut both = |share| all.each_mut().map(|(_, times)| percentile(times, share) / 1000.0);
     let (middle, tail) = (both(0.5), both(0.99));
     vec![
-        at_most("delivery at 1000 a second, p50: ms", middle[0], middle[1], 1.0),
-        line("delivery at 1000 a second, p99: ms", tail[0], tail[1], tail[1] / tail[0], Some(5.0)),
+        at_most("latency at 1000 msg/s, p50: ms", middle[0], middle[1], 1.0),
+        line("latency at 1000 msg/s, p99: ms", tail[0], tail[1], tail[1] / tail[0], Some(5.0)),
     ]
 }
 
-/// Patterns that each find a hundred of a hundred thousand topics: answers a second to fifty who ask at once.
+/// Measures topic listing responses per second with 50 concurrent clients. Each pattern matches 100 of
+/// 100,000 topics.
 fn listing(servers: &[Server; 2]) -> Line {
     for server in servers {
         http::send(server.admin, "PUT", "/admin/v2/namespaces/public/many", &json!({}));
@@ -269,16 +275,16 @@ fn listing(servers: &[Server; 2]) -> Line {
                 scope.spawn(move || ask(server.pulsar, asker, times));
             }
         });
-        #[expect(clippy::cast_precision_loss, reason = "a bench is short")]
+        #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
         let answers = (ASKERS * times) as f64;
         answers / begun.elapsed().as_secs_f64()
     };
-    // Once for the caches of both.
+    // Warm up the caches of both servers.
     for server in servers {
         rate(server, 1);
     }
     let [ours, theirs] = [rate(&servers[0], 400), rate(&servers[1], 1)];
-    line("listing 100 of 100,000 topics: answers a second", ours, theirs, ours / theirs, Some(300.0))
+    line("listing 100 of 100,000 topics: responses/s", ours, theirs, ours / theirs, Some(300.0))
 }
 
 fn ask(address: SocketAddr, asker: usize, times: usize) {
@@ -296,20 +302,20 @@ fn ask(address: SocketAddr, asker: usize, times: usize) {
 fn measure() -> Option<bool> {
     let weir = weir()?;
     let pulsar = pulsar()?;
-    let in_time = at_most("start: s", weir.ready, pulsar.ready, 0.5);
+    let in_time = at_most("startup time: s", weir.ready, pulsar.ready, 0.5);
     let servers = [weir, pulsar];
     let mut lines = loads(&servers);
     lines.extend(delivery(&servers));
     lines.push(listing(&servers));
     let [ours, theirs] = [servers[0].resident(), servers[1].resident()];
-    lines.push(line("resident after all of it: MiB", ours, theirs, theirs / ours, Some(10.0)));
+    lines.push(line("resident memory at the end: MiB", ours, theirs, theirs / ours, Some(10.0)));
     lines.push(in_time);
     Some(lines.iter().all(|line| line.held))
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() -> ExitCode {
     println!("{:<56}{:>12}{:>12}{:>10}", "", "weir", "Pulsar", "ratio");
-    // Without guests, `is_there` has said so.
+    // If the guests are missing, `is_available` has already reported it.
     if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

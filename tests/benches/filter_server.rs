@@ -1,11 +1,15 @@
-//! weir and RocketMQ's own filter server (4.2.0) beside one broker: the same topic, the same pulls, and a filter that
-//! passes a tenth, as a component here and as Java source there. Then the same messages in weir's own broker, also by an
-//! SQL92 expression, as RocketMQ's broker takes it; and how soon another version of a class judges.
+//! Benchmark of weir against RocketMQ's filter server (4.2.0).
 //!
-//! Rounds take them in turn; the first, in which the JVM learns, does not count. Rates are medians of rounds, CPU
-//! seconds are of all of them, the server's own, for a million messages that it looked at.
+//! Both serve as filter servers for one broker, with the same topic and the same pull requests. The filter
+//! passes one message in ten; weir runs it as a component and RocketMQ as Java source. The benchmark also
+//! scans the same messages in weir's embedded broker, compares SQL92 filtering with RocketMQ's broker, and
+//! measures how soon a new version of a class takes effect.
 //!
-//! Run by `make bench-rocketmq`; exits with 1 when a bar is not held, after all has been printed.
+//! Rounds alternate between the servers. The first round warms up the JVM and is not counted. Rates are
+//! medians over the rounds. CPU time is the server's own over all counted rounds, per million scanned
+//! messages.
+//!
+//! Run with `make bench-rocketmq`. Prints all results, then exits with 1 if a target was missed.
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -24,26 +28,26 @@ use weir_tests::weir::{Home, Weir};
 
 const ROUNDS: usize = 8;
 const QUEUES: i64 = 4;
-/// Of each queue, in batches.
+/// Batches per queue.
 const BATCHES: usize = 200;
 const BATCH: usize = 500;
 
-/// weir's processor time for a million messages over that of RocketMQ's filter server, at most.
+/// Maximum ratio of weir's CPU time to that of RocketMQ's filter server.
 const BAR: f64 = 0.1;
-/// Messages that weir's own broker looks at in a second over what RocketMQ's filter server does, at least.
+/// Minimum ratio of the scan rate of weir's embedded broker to that of RocketMQ's filter server.
 const EMBEDDED_BAR: f64 = 10.0;
-/// The same over what RocketMQ's broker does, both by an SQL92 expression.
+/// Minimum ratio of weir's SQL92 scan rate to that of RocketMQ's broker.
 const SQL_BAR: f64 = 3.0;
 
-/// From sending another version of a class to the first message that it has judged: milliseconds at most, and how often it
-/// is tried.
+/// Maximum time from uploading a new class version to its first evaluated message, in milliseconds. The
+/// median of `UPDATES` uploads is compared with it.
 const CHANGE_BAR: f64 = 250.0;
 const CHANGES: u64 = 9;
 
-/// Says of these messages what the class does.
+/// SQL92 expression that selects the same test messages as the filter class.
 const EXPRESSION: &str = "region = 'us-west' AND priority = '7'";
 
-/// The same as the component `urgent-west`.
+/// Java equivalent of the `urgent-west` component.
 const SOURCE: &str = r#"package demo;
 import org.apache.rocketmq.common.filter.FilterContext;
 import org.apache.rocketmq.common.filter.MessageFilter;
@@ -56,22 +60,22 @@ public class UrgentWest implements MessageFilter {
 }
 "#;
 
-/// What a pull names as its filter.
+/// The kind of filter that a pull request uses.
 #[derive(Clone, Copy)]
 enum By {
     Class,
     Expression,
 }
 
-/// Whoever filters, as this bench sees it.
+/// A filtering server under test.
 struct Server {
     name: &'static str,
     by: By,
     address: SocketAddr,
     process: u32,
-    /// Messages a second, a round each.
+    /// Messages per second in each round.
     rates: Vec<f64>,
-    /// Seconds of processor time, of all rounds that count.
+    /// CPU seconds over all counted rounds.
     cpu: f64,
 }
 
@@ -89,16 +93,16 @@ impl Server {
         Self { name, by: By::Expression, address, process, rates: Vec::new(), cpu: 0.0 }
     }
 
-    /// Has it look at all messages, each queue over a connection of its own.
+    /// Scans all messages, with one connection per queue.
     fn scan(&mut self, counts: bool) {
         let (begun, cpu) = (Instant::now(), weir_tests::process::cpu(self.process));
         let (address, by) = (self.address, self.by);
         let passed: usize = thread::scope(|scope| {
             let queues: Vec<_> =
                 (0..QUEUES).map(|queue| scope.spawn(move || pull_all(address, queue, by))).collect();
-            queues.into_iter().map(|queue| queue.join().expect("a queue is pulled")).sum()
+            queues.into_iter().map(|queue| queue.join().expect("the pull thread succeeds")).sum()
         });
-        assert_eq!(passed, total() / 10, "{}: a tenth passes", self.name);
+        assert_eq!(passed, total() / 10, "{}: one message in ten should pass", self.name);
         if counts {
             self.rates.push(float(total()) / begun.elapsed().as_secs_f64());
             self.cpu += weir_tests::process::cpu(self.process) - cpu;
@@ -116,38 +120,40 @@ impl Server {
 }
 
 fn total() -> usize {
-    usize::try_from(QUEUES).expect("a few") * BATCHES * BATCH
+    usize::try_from(QUEUES).expect("the queue count fits in usize") * BATCHES * BATCH
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a bench is short")]
+#[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
 fn float(n: usize) -> f64 {
     n as f64
 }
 
-/// Pulls a queue from its first message to its last; how many came. Costs next to nothing itself, as what is measured is the
-/// server: of one request only the offset changes, and of an answer only the next one is looked for.
+/// Pulls a queue from start to end and returns the number of messages received.
+///
+/// To keep client overhead out of the measurement, it reuses one request, patching only the offset, and
+/// parses only the next offset from each response header.
 fn pull_all(server: SocketAddr, queue: i64, by: By) -> usize {
-    /// As many digits as any offset has.
+    /// Offset placeholder, wide enough for any offset.
     const OFFSET: &str = "00000000000000000000";
     const NEXT: &str = "\"nextBeginOffset\":\"";
-    let end = i64::try_from(BATCHES * BATCH).expect("a few");
+    let end = i64::try_from(BATCHES * BATCH).expect("the message count fits in i64");
     let header = json!({
         "code": 11, "flag": 0, "language": "JAVA", "opaque": 1, "version": 401, "extFields": pulling(queue, OFFSET, by),
     });
     let header = header.to_string();
     let mut request = frame(header.as_bytes(), b"");
-    // Behind both lengths.
-    let place = 8 + header.find(OFFSET).expect("it was just put there");
-    let mut socket = BufReader::with_capacity(1 << 18, TcpStream::connect(server).expect("somebody listens"));
-    socket.get_ref().set_nodelay(true).expect("a socket");
+    // The header follows the two length fields.
+    let place = 8 + header.find(OFFSET).expect("the header contains the placeholder");
+    let mut socket = BufReader::with_capacity(1 << 18, TcpStream::connect(server).expect("the server is listening"));
+    socket.get_ref().set_nodelay(true).expect("TCP_NODELAY can be set");
     let (mut next, mut passed, mut answer) = (0, 0, Vec::new());
     while next < end {
         request[place..place + OFFSET.len()].copy_from_slice(format!("{next:020}").as_bytes());
-        socket.get_mut().write_all(&request).expect("the server reads");
+        socket.get_mut().write_all(&request).expect("the request is sent");
         let mut size = [0; 4];
-        socket.read_exact(&mut size).expect("it answers");
+        socket.read_exact(&mut size).expect("the server responds");
         answer.resize(u32::from_be_bytes(size) as usize, 0);
-        socket.read_exact(&mut answer).expect("the whole answer");
+        socket.read_exact(&mut answer).expect("the response is complete");
         let body = 4 + u32::from_be_bytes([0, answer[1], answer[2], answer[3]]) as usize;
         let (header, mut rest) = answer.split_at(body);
         let header = str::from_utf8(&header[4..]).expect("JSON");
@@ -161,7 +167,7 @@ fn pull_all(server: SocketAddr, queue: i64, by: By) -> usize {
     passed
 }
 
-/// The fields of a pull.
+/// Builds the header fields of a pull request.
 fn pulling(queue: i64, from: &str, by: By) -> Value {
     let mut fields = json!({
         "consumerGroup": "G", "topic": "T", "queueId": queue.to_string(), "queueOffset": from,
@@ -169,7 +175,7 @@ fn pulling(queue: i64, from: &str, by: By) -> Value {
     });
     if let By::Expression = by {
         fields["consumerGroup"] = json!("E");
-        // May wait; brings its subscription.
+        // Flags: the broker may suspend the pull, and the request carries its subscription.
         fields["sysFlag"] = json!("6");
         fields["subscription"] = json!(EXPRESSION);
         fields["expressionType"] = json!("SQL92");
@@ -183,8 +189,8 @@ fn pull(connection: &mut Remoting, queue: i64, from: i64, by: By) -> Response {
     pulled
 }
 
-/// Sends another version of the class, of which each has bytes that nobody has seen, and pulls until it has judged the
-/// first message; how long that took, in milliseconds.
+/// Returns the median time in milliseconds from uploading a new class version until it has evaluated a
+/// message. Every upload has unique bytes, so none is found in the compile cache.
 fn change(server: SocketAddr, component: &[u8]) -> f64 {
     let mut connection = Remoting::connect(server);
     let mut register = |artifact: &[u8]| {
@@ -196,7 +202,7 @@ fn change(server: SocketAddr, component: &[u8]) -> f64 {
     };
     let accepting = artifacts::accepting("demo.UrgentWest");
     let mut pulling = Remoting::connect(server);
-    // One version passes the first message and the eleventh, the other one all.
+    // One version passes every tenth message, starting with the first. The other passes all messages.
     let mut second_passes = || {
         let pulled = pull(&mut pulling, 0, 1, By::Class);
         pulled.body.get(20..28).is_some_and(|offset| offset == 1_i64.to_be_bytes())
@@ -204,7 +210,7 @@ fn change(server: SocketAddr, component: &[u8]) -> f64 {
     let mut times: Vec<f64> = (0..CHANGES)
         .map(|salt| {
             register(&artifacts::salted(component, salt));
-            assert!(!second_passes(), "it is rejected");
+            assert!(!second_passes(), "the second message should be filtered out");
             let begun = Instant::now();
             register(&artifacts::salted(&accepting, salt));
             while !second_passes() {}
@@ -215,7 +221,7 @@ fn change(server: SocketAddr, component: &[u8]) -> f64 {
     times[times.len() / 2]
 }
 
-/// Publishes all messages, of 100 bytes each.
+/// Publishes all test messages, 100 bytes each.
 fn publish(broker: SocketAddr) {
     let mut connection = Remoting::connect(broker);
     let topic = json!({
@@ -242,10 +248,10 @@ fn publish(broker: SocketAddr) {
     }
 }
 
-/// The filter servers that the name server knows, once there are two.
+/// Waits until the name server lists two filter servers and returns their addresses.
 fn filter_servers(cluster: &mut Cluster) -> Vec<SocketAddr> {
     until("both filter servers in the route", || {
-        // The broker tells of them when there is a new topic.
+        // The broker reports its filter servers when a topic is created.
         cluster.tell();
         let route = Remoting::connect(cluster.name_server()).ask(105, &json!({ "topic": "T" }), b"");
         let text = String::from_utf8_lossy(&route.body).into_owned();
@@ -267,9 +273,9 @@ fn beside(cluster: &Cluster) -> (Weir, SocketAddr) {
     (weir, free)
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() -> ExitCode {
-    // Without them, `is_there` has said so.
+    // If a prerequisite is missing, `is_available` has already reported it.
     let Some(artifact) = artifacts::read("urgent-west", Form::Component) else { return ExitCode::SUCCESS };
     let component = base64::prelude::BASE64_STANDARD.encode(&artifact);
     let Some(mut cluster) = Cluster::start_with("4.2.0", &["-Xms1g", "-Xmx1g"]) else {
@@ -279,7 +285,7 @@ fn main() -> ExitCode {
     cluster.start_filter_server();
     let (weir, at) = beside(&cluster);
     let of_rocketmq = filter_servers(&mut cluster).into_iter().find(|address| *address != at);
-    let of_rocketmq = of_rocketmq.expect("RocketMQ's own is there");
+    let of_rocketmq = of_rocketmq.expect("RocketMQ's filter server is registered");
     let embedded = Home::new().start();
     let broker = embedded_broker(&embedded);
     publish(broker);
@@ -288,9 +294,9 @@ fn main() -> ExitCode {
     let mut servers = [
         Server::new("RocketMQ's filter server", of_rocketmq, process, SOURCE.as_bytes()),
         Server::new("weir as filter server", at, weir.pid(), component.as_bytes()),
-        Server::new("weir's own broker", broker, embedded.pid(), component.as_bytes()),
+        Server::new("weir's embedded broker", broker, embedded.pid(), component.as_bytes()),
         Server::by_expression("RocketMQ's broker, SQL92", cluster.broker, of_broker),
-        Server::by_expression("weir's own broker, SQL92", broker, embedded.pid()),
+        Server::by_expression("weir's broker, SQL92", broker, embedded.pid()),
     ];
     for round in 0..=ROUNDS {
         for server in &mut servers {
@@ -298,32 +304,32 @@ fn main() -> ExitCode {
         }
     }
 
-    println!("{} messages of 100 B, of which a tenth passes; {ROUNDS} rounds\n", total());
-    println!("{:<28}{:>18}{:>18}", "", "scanned a second", "CPU s a million");
+    println!("{} messages of 100 B, 10% pass; {ROUNDS} rounds\n", total());
+    println!("{:<28}{:>18}{:>18}", "", "scanned msg/s", "CPU s per 1M msg");
     for server in &mut servers {
         let (rate, cpu) = (server.rate(), server.cpu_of_a_million());
         println!("{:<28}{rate:>18.0}{cpu:>18.2}", server.name);
     }
     let [theirs, ours, own, their_sql, own_sql] = &mut servers;
     let (cpu, rate) = (ours.cpu_of_a_million() / theirs.cpu_of_a_million(), own.rate() / theirs.rate());
-    let said = |held: bool| if held { "held" } else { "NOT HELD" };
+    let said = |held: bool| if held { "met" } else { "MISSED" };
     let sql = own_sql.rate() / their_sql.rate();
     let changed = [at, broker].map(|server| change(server, &artifact));
     let held =
         [cpu <= BAR, rate >= EMBEDDED_BAR, sql >= SQL_BAR, changed.iter().all(|took| *took <= CHANGE_BAR)];
-    println!("\nCPU beside the broker {cpu:.2}x  bar {BAR}x {}", said(held[0]));
-    println!("scanned a second in weir's own broker {rate:.1}x  bar {EMBEDDED_BAR}x {}", said(held[1]));
-    println!("… by an SQL92 expression {sql:.1}x  bar {SQL_BAR}x {}", said(held[2]));
+    println!("\nCPU time as filter server {cpu:.2}x  target {BAR}x {}", said(held[0]));
+    println!("scan rate of the embedded broker {rate:.1}x  target {EMBEDDED_BAR}x {}", said(held[1]));
+    println!("scan rate with SQL92 {sql:.1}x  target {SQL_BAR}x {}", said(held[2]));
     let [beside, own] = changed;
     println!(
-        "from another version to the first message judged: {beside:.0} ms beside the broker, {own:.0} ms in weir's own; \
-         bar {CHANGE_BAR} ms {}",
+        "time from upload to first evaluated message: {beside:.0} ms as filter server, {own:.0} ms \
+             in the embedded broker; target {CHANGE_BAR} ms {}",
         said(held[3])
     );
     if held == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Where the broker of a weir is: its name server says.
+/// Queries weir's name server for the address of the embedded broker.
 fn embedded_broker(weir: &Weir) -> SocketAddr {
     let route = Remoting::connect(weir.name_server()).ask(105, &json!({ "topic": "TBW102" }), b"").json();
     route["brokerDatas"][0]["brokerAddrs"]["0"]

@@ -1,11 +1,11 @@
-//! What the stock Python client sees over loopback: publishing, and consuming with and without a filter.
+//! Loopback throughput of the stock Python client, publishing and consuming with and without a filter.
 //!
-//! Three processes of a release weir stand side by side: one without a filter, one with a native library,
-//! one with the component of the same source. Each round takes them in turn, so that a machine that changes
-//! its speed changes it for all; ratios are medians of the ratios within a round. The client's own work is
-//! in every figure and is most of it: how much a judgement costs is what the bench `judge` says.
+//! Three release builds of weir run at once: one without a filter, one with a native library, and one with a
+//! component built from the same source. Each round visits all three, so changes in machine speed affect them
+//! equally. Ratios are medians of the per-round ratios. The client's own work dominates every result; the
+//! `judge` benchmark measures the cost of evaluation alone.
 //!
-//! Run by `make bench`.
+//! Run with `make bench`.
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
@@ -15,20 +15,20 @@ use weir_tests::weir::{Home, Weir};
 
 const ROUNDS: usize = 5;
 
-/// Messages of a topic: a second or so of the client's time.
+/// Messages per topic. The client needs about a second for them.
 const MESSAGES: usize = 20_000;
 
 const CLASS: &str = "demo.UrgentWest";
 
-/// One of the three.
+/// One of the three weir instances and its results.
 struct Side {
     name: &'static str,
     weir: Weir,
     filtered: bool,
     publish: Vec<f64>,
-    /// Of a topic all of whose messages pass.
+    /// Consume rates when all messages pass.
     consume_all: Vec<f64>,
-    /// Of a topic of which a quarter passes.
+    /// Consume rates when a quarter of the messages pass.
     consume_quarter: Vec<f64>,
 }
 
@@ -43,7 +43,7 @@ fn side(name: &'static str, form: Option<Form>) -> Option<Side> {
     Some(Side { name, weir, filtered: form.is_some(), publish, consume_all, consume_quarter })
 }
 
-/// What the script says after its work.
+/// Runs the Python driver and returns its final report.
 fn script(weir: &Weir, what: &str, topic: &str, more: &[&str]) -> Option<Value> {
     let url = weir.service_url();
     let mut arguments = vec![what, &url, topic];
@@ -56,7 +56,8 @@ fn rate(said: &Value) -> Option<f64> {
 }
 
 impl Side {
-    /// Publishes a topic and consumes it: messages of the topic a second, for both.
+    /// Publishes to a topic and consumes it. Returns both rates in messages per second, counting filtered-out
+    /// messages too.
     fn turn(&self, round: usize, passing: &str) -> Option<(f64, f64)> {
         let topic = format!("persistent://public/default/{passing}-{round}");
         if self.filtered {
@@ -79,13 +80,13 @@ impl Side {
     }
 }
 
-/// `49210  0.98x`: messages a second, and the ratio to the first side.
+/// Formats the message rate and its ratio to the unfiltered instance, such as `49210  0.98x`.
 fn cell(own: &[f64], first: &[f64]) -> String {
     let ratio = median(own.iter().zip(first).map(|(own, first)| own / first));
     format!("{:>8.0} {ratio:>6.2}x", median(own.iter().copied()))
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn measure() -> Option<()> {
     let mut sides = vec![
         side("none", None)?,
@@ -97,9 +98,9 @@ fn measure() -> Option<()> {
             side.round(round)?;
         }
     }
-    println!("messages a second of the stock Python client, ratio to no filter; more is better");
-    println!("{MESSAGES} messages of 1 KiB with six properties a topic, {ROUNDS} rounds, medians\n");
-    println!("{:<12}{:>18}{:>22}{:>24}", "filter", "publish", "consume, all pass", "consume, a quarter");
+    println!("messages per second with the stock Python client, and ratio to no filter; higher is better");
+    println!("{MESSAGES} messages per topic, 1 KiB and six properties each; medians of {ROUNDS} rounds\n");
+    println!("{:<12}{:>18}{:>22}{:>24}", "filter", "publish", "consume, all pass", "consume, 25% pass");
     let first = &sides[0];
     for side in &sides {
         println!(
@@ -114,6 +115,6 @@ fn measure() -> Option<()> {
 }
 
 fn main() {
-    // Without guests or client, `is_there` has said so.
+    // If the guests or the client are missing, `is_available` has already reported it.
     let _ = measure();
 }

@@ -1,19 +1,22 @@
-//! Ten thousand topics, a thousand connections and five thousand subscriptions, a hundred of them filtered: what they
-//! take, and how long a message of a quiet topic is under way among them: alone, beside a neighbour whose filter rejects
-//! all of a steady flood, and beside one whose filter goes through a backlog as fast as it can. And the same of a quiet topic
-//! that has a filter itself, beside a costly one that would keep every judging thread busy; also of one message after a silence,
-//! in which the neighbour has taken all processors.
+//! Scale benchmark with 10,000 topics, 1,000 connections and 5,000 subscriptions, 100 of them filtered.
 //!
-//! A flood is stored, too, and whoever publishes beside it waits for the same disk: rounds beside the same flood with nobody
-//! to filter for tell how much is not the filter's.
+//! It measures the resources that this load needs, and the publish-to-delivery latency of two quiet topics:
 //!
-//! Rounds of all follow each other, so that a machine that changes its speed changes it for all; ratios are
-//! medians of the ratios of neighbouring rounds. All clients and weir share the machine, and its disk: `TMPDIR=/dev/shm`
-//! leaves out what fsyncs take.
+//! - An unfiltered topic: alone, while a neighbour's filter discards a steady flood of messages, and while
+//!   the neighbour's filter scans a backlog at full speed.
+//! - A filtered topic: alone, and next to an expensive filter that could occupy every filter worker. This is
+//!   also measured for a single message after an idle period, during which the neighbour has taken all CPUs.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held.
+//! The flood is also written to storage, so other producers wait for the same disk. Rounds with an unfiltered
+//! flood show how much of the latency is not caused by the filter.
+//!
+//! The scenarios are interleaved, so changes in machine speed affect them equally. Ratios are medians of the
+//! ratios of adjacent rounds. The clients and weir share the machine and its disk; set `TMPDIR=/dev/shm` to
+//! exclude fsync time.
+//!
+//! Run with `make bench`. Exits with 1 if a target was missed.
 
-#![expect(clippy::unwrap_used, reason = "shares the crowd with a test")]
+#![expect(clippy::unwrap_used, reason = "shares the load generator with a test")]
 
 #[path = "../tests/it/many/crowd.rs"]
 mod crowd;
@@ -42,20 +45,20 @@ const ROUNDS: usize = 9;
 const ROUND: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Longer than weir keeps room for a topic after its last message.
+/// Idle period, longer than weir reserves capacity for a topic after its last message.
 const SILENCE: Duration = Duration::from_millis(1200);
 
-/// What the neighbour gets: 50,000 messages a second, in batches, so that its publisher costs next to nothing.
+/// Messages per batch. The neighbour receives 50,000 messages per second, batched to keep the producer cheap.
 const BATCH: usize = 500;
 const BATCH_PAUSE: Duration = Duration::from_millis(10);
 
-/// The 99th percentile beside the busy filter, over that without.
+/// Maximum ratio of the p99 latency with the busy filter to that without it.
 const BAR: f64 = 1.5;
 
-/// What weir may hold, in MiB.
+/// Maximum resident memory of weir, in MiB.
 const MEMORY: u64 = 4096;
 
-/// Publishes to a neighbour at a steady pace until `stop`; how many messages.
+/// Publishes to a neighbour topic at a steady rate until `stop` is set. Returns the number of messages.
 fn publish(weir: &Weir, topic: &str, stop: &AtomicBool) -> u64 {
     let mut producer = load::open(weir.pulsar, topic);
     assert_eq!(producer.producer(topic, 1, 2).kind, kind::PRODUCER_SUCCESS);
@@ -71,7 +74,7 @@ fn publish(weir: &Weir, topic: &str, stop: &AtomicBool) -> u64 {
     u64::from(sent) * BATCH as u64
 }
 
-/// Subscribes to the neighbour from its first message on, by each of these names.
+/// Creates the given subscriptions on the neighbour topic, starting at its first message.
 fn subscribe(weir: &Weir, subscriptions: &[String]) -> Connection {
     let mut connection = load::open(weir.pulsar, BUSY);
     for (consumer, subscription) in (1..).zip(subscriptions) {
@@ -81,14 +84,14 @@ fn subscribe(weir: &Weir, subscriptions: &[String]) -> Connection {
     connection
 }
 
-/// How many of the neighbour's messages were rejected for these subscriptions together.
+/// Returns the total number of the neighbour's messages filtered out for these subscriptions.
 fn rejected(weir: &Weir, subscriptions: &[String]) -> u64 {
     let stats = weir.stats("public/default/busy");
     let of = |name: &String| stats["subscriptions"][name]["filterRejectedMsgCount"].as_u64().unwrap();
     subscriptions.iter().map(of).sum()
 }
 
-/// Percentiles of a round, in microseconds.
+/// Latency percentiles of one round, in microseconds.
 #[derive(Clone, Copy)]
 struct Round {
     middle: f64,
@@ -99,15 +102,15 @@ fn median_of(rounds: &[Round], part: fn(&Round) -> f64) -> f64 {
     median(rounds.iter().map(part))
 }
 
-/// The median of the ratios of neighbours.
+/// Returns the median of the ratios of adjacent rounds.
 fn ratio(these: &[Round], those: &[Round], part: fn(&Round) -> f64) -> f64 {
     median(these.iter().zip(those).map(|(this, that)| part(this) / part(that)))
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn measure() -> Option<bool> {
     let late = artifacts::read("late-flights", Form::Component)?;
-    // The neighbour's consumers get nothing, and are not asked whether they are still there.
+    // The neighbour's consumers receive nothing; a long keep-alive interval avoids pinging them.
     let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).patient_with(COSTLY).start();
     let _ = weir.register(LATE, &late).ok();
     let empty = weir.resident() >> 20;
@@ -120,7 +123,7 @@ fn measure() -> Option<bool> {
     assert_eq!(weir.metric("weir_delivered_messages_total"), NUMBERS.deliveries() as u64);
     println!("{NUMBERS:?}");
     println!(
-        "seconds: {:.1} until all were there, {:.1} for messages to and from all",
+        "seconds: {:.1} to connect all clients, {:.1} to exchange messages on all topics",
         gathered.as_secs_f64(),
         exchanged.as_secs_f64()
     );
@@ -136,14 +139,14 @@ fn measure() -> Option<bool> {
         Round { middle: percentile(&mut times, 0.5), tail: percentile(&mut times, 0.99) }
     };
     let mut round = || round_of(&mut quiet, ROUND, &[]);
-    // Of a steady stream, and of one message after it.
+    // Measures a steady stream, then a single message after an idle period.
     let mut judged_rounds = || {
         let steady = round_of(&mut judged, ROUND, &[("delay", "90")]);
-        #[expect(clippy::disallowed_methods, reason = "the silence is what is measured after")]
+        #[expect(clippy::disallowed_methods, reason = "latency is measured after an idle period")]
         thread::sleep(SILENCE);
         (steady, round_of(&mut judged, PAUSE, &[("delay", "90")]))
     };
-    // The first round meets cold caches.
+    // Warm-up round.
     round();
     judged_rounds();
     let [mut alone, mut stored, mut flood, mut backlog] = [const { Vec::new() }; 4];
@@ -157,16 +160,16 @@ fn measure() -> Option<bool> {
                 let flooding = scope.spawn(|| publish(&weir, topic, &stop));
                 rounds.push(round());
                 stop.store(true, Ordering::Relaxed);
-                flooding.join().expect("the neighbour is served")
+                flooding.join().expect("the flood is published")
             })
         };
         beside(UNFILTERED, &mut stored);
         flooded += beside(BUSY, &mut flood);
-        // They go on where they are as long as their connection is there.
+        // These subscriptions keep scanning for as long as their connection is open.
         let names = [1, 2, 3, 4].map(|k| format!("again-{n}-{k}"));
         let again = subscribe(&weir, &names);
         backlog.push(round());
-        assert_eq!(rejected(&weir, &names), 4 * flooded, "they are through");
+        assert_eq!(rejected(&weir, &names), 4 * flooded, "the backlog scans should be complete");
         drop(again);
         judged_alone.extend([judged_rounds()]);
         let names = [1, 2, 3, 4].map(|k| format!("costly-{n}-{k}"));
@@ -174,40 +177,40 @@ fn measure() -> Option<bool> {
         let again = subscribe(&weir, &names);
         costly.extend([judged_rounds()]);
         let judged = rejected(&weir, &names);
-        assert!(judged > 0, "not measured: the costly filter has judged nothing");
+        assert!(judged > 0, "invalid measurement: the expensive filter evaluated no messages");
         // The backlog grows with each round.
-        assert!(judged < 4 * flooded || n < ROUNDS / 2, "not measured: the costly filter is through");
+        assert!(judged < 4 * flooded || n < ROUNDS / 2, "invalid measurement: the expensive filter finished its backlog");
         costly_rates.push(judged as f64 / (ROUND + SILENCE).as_secs_f64());
         drop(again);
-        // What is under way of them ends meanwhile.
+        // An uncounted round lets their pending evaluations finish.
         round();
     }
     let left = weir.backlog("public/default/busy", "s");
     let held = weir.most_resident() >> 20;
-    println!("MiB resident: {empty} before, {idle} when all were there, {held} at most; bar {MEMORY}\n");
+    println!("resident MiB: {empty} at start, {idle} with all clients, {held} peak; target {MEMORY}\n");
 
-    println!("from publishing to delivery on a quiet topic, microseconds at 1000 messages a second, while a");
-    println!("neighbour's filter rejects all of a flood ({flooded} messages, {left} left), or of a backlog");
-    println!("the costly filter judges {:.0} messages a second meanwhile", median(costly_rates));
-    println!("{ROUNDS} rounds of each, medians; ratios to the round alone before\n");
+    println!("publish-to-delivery latency of a quiet topic in microseconds, at 1000 msg/s, while a");
+    println!("neighbour's filter discards a flood ({flooded} messages, {left} left) or a backlog");
+    println!("the expensive filter evaluates {:.0} msg/s meanwhile", median(costly_rates));
+    println!("medians of {ROUNDS} rounds each; ratios are to the preceding round without load\n");
     println!("{:<20}{:>10}{:>10}", "", "p50", "p99");
     let mut is_held = held <= MEMORY;
     for (name, rounds, alone, has_bar) in [
         ("alone", &alone, &alone, false),
-        ("flood, only stored", &stored, &alone, false),
+        ("flood, unfiltered", &stored, &alone, false),
         ("flood", &flood, &alone, true),
         ("backlog", &backlog, &alone, true),
-        ("judged, alone", &judged_alone.0, &judged_alone.0, false),
-        ("judged, costly one", &costly.0, &judged_alone.0, true),
-        ("one message, alone", &judged_alone.1, &judged_alone.1, false),
-        ("one, costly one", &costly.1, &judged_alone.1, true),
+        ("filtered, alone", &judged_alone.0, &judged_alone.0, false),
+        ("filtered, expensive", &costly.0, &judged_alone.0, true),
+        ("single, alone", &judged_alone.1, &judged_alone.1, false),
+        ("single, expensive", &costly.1, &judged_alone.1, true),
     ] {
         let (middle, tail) = (median_of(rounds, |round| round.middle), median_of(rounds, |round| round.tail));
         print!("{name:<20}{middle:>10.0}{tail:>10.0}");
         let tail = ratio(rounds, alone, |round| round.tail);
         print!("{:>9.2}x{tail:>9.2}x", ratio(rounds, alone, |round| round.middle));
         if has_bar {
-            print!("  bar {BAR}x {}", if tail <= BAR { "held" } else { "NOT HELD" });
+            print!("  target {BAR}x {}", if tail <= BAR { "met" } else { "MISSED" });
             is_held &= tail <= BAR;
         }
         println!();
@@ -216,6 +219,6 @@ fn measure() -> Option<bool> {
 }
 
 fn main() -> ExitCode {
-    // Without guests, `is_there` has said so.
+    // If the guests are missing, `is_available` has already reported it.
     if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

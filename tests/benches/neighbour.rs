@@ -1,13 +1,17 @@
-//! What others notice of a component that is built to make compilers suffer: the time from publishing to
-//! delivery of a filtered topic while weir compiles it, beside the same without.
+//! Benchmark of the effect of compilation on delivery latency.
 //!
-//! A round lasts from the upload until the best code is in force. As long a time without lies around it, two seconds of that
-//! before. Its first two seconds, with the upload and the first code, are held to the bar by themselves, too: against those two.
+//! It measures the publish-to-delivery latency of a filtered topic with and without weir compiling a
+//! component that is designed to be expensive to compile.
 //!
-//! Rounds of both follow each other, so that a machine that changes its speed changes it for both; the ratio
-//! is the median of the ratios of neighbouring rounds. Publisher, consumer and weir share the machine.
+//! A round lasts from the upload until the optimized code is active. Its baseline is an equally long period
+//! without compilation, of which two seconds precede the round and the rest follows it. The first two seconds
+//! of the round, which include the upload and the first-tier compilation, must also meet the target on their
+//! own, compared with the preceding two seconds.
 //!
-//! Run by `make bench`; exits with 1 when the bar is not held.
+//! Rounds and baselines alternate, so changes in machine speed affect both. The ratio is the median of the
+//! ratios of adjacent rounds. The producer, the consumer and weir share the machine.
+//!
+//! Run with `make bench`. Exits with 1 if the target was missed.
 
 use std::process::ExitCode;
 use std::thread;
@@ -23,19 +27,19 @@ const CLASS: &str = "demo.UrgentWest";
 const HARD: &str = "demo.Hard";
 
 const PAIRS: usize = 15;
-/// A round is made of parts of this length.
+/// Length of the measurement intervals that make up a round.
 const PART: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The 99th percentile beside the compilations, over that without.
+/// Maximum ratio of the p99 latency during compilation to that without it.
 const BAR: f64 = 1.5;
 
-/// The median of the ratios of neighbours.
+/// Returns the median of the ratios of adjacent rounds.
 fn ratio(these: &[f64], those: &[f64]) -> f64 {
     median(these.iter().zip(those).map(|(this, that)| this / that))
 }
 
-/// Percentiles of rounds, in microseconds.
+/// Latency percentiles per round, in microseconds.
 struct Row {
     name: &'static str,
     middles: Vec<f64>,
@@ -48,7 +52,7 @@ impl Row {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn measure() -> Option<bool> {
     let artifact = artifacts::read("urgent-west", Form::Component)?;
     let hard = artifacts::hard_to_compile(HARD);
@@ -59,12 +63,12 @@ fn measure() -> Option<bool> {
     let mut ends = Ends::new(weir.pulsar, TOPIC);
     let mut part = || ends.times(PART, PAUSE, &[("region", "us-west"), ("priority", "7")]);
 
-    // The first one meets cold caches on both sides.
+    // Warm up both the client and the server.
     part();
-    let mut rows = ["alone", "beside", "two seconds before", "its first two seconds"].map(Row::new);
+    let mut rows = ["alone", "compiling", "two seconds before", "first two seconds"].map(Row::new);
     let mut seconds = 0;
     for salt in (1..).take(PAIRS) {
-        // Other bytes each time: nothing is found compiled.
+        // Unique bytes for each round avoid the compile cache.
         let salted = artifacts::salted(&hard, salt);
         let mut alone = vec![part(), part()];
         let mut beside = thread::scope(|scope| {
@@ -72,10 +76,10 @@ fn measure() -> Option<bool> {
             vec![part(), part()]
         });
         while weir.extension(HARD).is_some_and(|said| said["code"] == "winch") {
-            assert!(beside.len() < 120, "Cranelift's code does not come");
+            assert!(beside.len() < 120, "the Cranelift compilation did not finish");
             beside.push(part());
         }
-        assert!(beside.len() > 2, "not measured: it was compiled within two seconds");
+        assert!(beside.len() > 2, "invalid measurement: compilation finished within two seconds");
         let _ = weir.call("DELETE", &format!("/weir/v1/extensions/{HARD}"), b"").ok();
         alone.resize_with(beside.len(), &mut part);
         seconds += beside.len();
@@ -85,9 +89,9 @@ fn measure() -> Option<bool> {
             row.tails.push(percentile(&mut times, 0.99));
         }
     }
-    println!("from publishing to delivery through a component, microseconds at 1000 messages a second");
+    println!("publish-to-delivery latency through a component in microseconds, at 1000 msg/s");
     println!(
-        "{PAIRS} pairs of rounds, medians; {} KiB are compiled in {} s\n",
+        "medians of {PAIRS} pairs of rounds; {} KiB compiled in {} s\n",
         hard.len() >> 10,
         seconds / PAIRS
     );
@@ -101,11 +105,11 @@ fn measure() -> Option<bool> {
             held &= of_tails <= BAR;
         }
     }
-    println!("p99 of both: bar {BAR}x {}", if held { "held" } else { "NOT HELD" });
+    println!("p99 of both comparisons: target {BAR}x {}", if held { "met" } else { "MISSED" });
     Some(held)
 }
 
 fn main() -> ExitCode {
-    // Without guests, `is_there` has said so.
+    // If the guests are missing, `is_available` has already reported it.
     if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

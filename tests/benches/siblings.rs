@@ -1,10 +1,12 @@
-//! What it saves that the subscriptions of a topic share the view of its messages: eight filtered subscriptions go through
-//! one backlog at once, and through eight backlogs of the same messages. One in a hundred passes. And what it costs where a view is
-//! kept in vain, for a sibling whose consumer takes nothing more.
+//! Benchmark of the decoded-message cache that the subscriptions of a topic share.
 //!
-//! Rounds of all follow each other; ratios are medians of the ratios of neighbouring rounds.
+//! Eight filtered subscriptions scan one backlog concurrently, and then eight separate backlogs of the same
+//! messages. One message in a hundred passes. A third scenario measures the cost of caching for a sibling
+//! subscription whose consumer has stalled and never uses the cache.
 //!
-//! Run by `make bench`.
+//! The scenarios are interleaved. Ratios are medians of the ratios of adjacent rounds.
+//!
+//! Run with `make bench`.
 
 use std::thread;
 
@@ -20,13 +22,13 @@ const LATE: &str = "demo.LateFlights";
 const SUBSCRIPTIONS: usize = 8;
 const ROUNDS: usize = 7;
 
-/// Of each backlog.
+/// Messages per backlog.
 const MESSAGES: u64 = 400_000;
 
-/// Of each batch, and of the messages of which one passes.
+/// Messages per batch. One message in each group of this size passes.
 const HUNDRED: u64 = 100;
 
-/// Seconds of processor time that weir takes for a million judgements, with a new subscription for each of these topics.
+/// Consumes each topic with a new subscription and returns weir's CPU seconds per million evaluations.
 fn round(weir: &Weir, topics: &[&String], name: &str) -> f64 {
     let before = process::cpu(weir.pid());
     thread::scope(|scope| {
@@ -39,7 +41,7 @@ fn round(weir: &Weir, topics: &[&String], name: &str) -> f64 {
     (process::cpu(weir.pid()) - before) * 1e6 / (topics.len() as u64 * MESSAGES) as f64
 }
 
-/// A consumer that has got one message, and asks for no more.
+/// Returns a consumer that has received one message and grants no further permits.
 fn stalled(weir: &Weir, topic: &str, nth: usize) -> Connection {
     let mut connection = load::open(weir.pulsar, topic);
     assert_eq!(connection.subscribe(topic, &format!("stalled{nth}"), 1, 2).kind, kind::SUCCESS);
@@ -48,9 +50,9 @@ fn stalled(weir: &Weir, topic: &str, nth: usize) -> Connection {
     connection
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() {
-    // Without guests, this has said so.
+    // If the guests are missing, `read` has already reported it.
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let properties = |delay| [("carrier", "UA"), ("origin", "EWR"), ("dest", "IAH"), ("delay", delay)];
     let lists: Vec<_> = (1..=HUNDRED).map(|n| properties(if n == HUNDRED { "90" } else { "5" })).collect();
@@ -58,10 +60,10 @@ fn main() {
         lists.iter().map(|list| (&list[..], &[b'x'; 100][..])).collect();
     let single = messages.iter().map(|(properties, payload)| entry("p", 0, properties, payload)).collect();
 
-    println!("CPU seconds a million judgements, {SUBSCRIPTIONS} subscriptions\n");
-    println!("{:<14}{:>14}{:>12}{:>12}", "", "a topic each", "one topic", "in vain");
+    println!("CPU seconds per million evaluations, {SUBSCRIPTIONS} subscriptions\n");
+    println!("{:<14}{:>14}{:>12}{:>12}", "", "own topic", "same topic", "stalled");
     for (sent, given, each) in
-        [("one by one", single, 1), ("in batches", vec![batch_entry("p", 0, &messages)], HUNDRED)]
+        [("unbatched", single, 1), ("batched", vec![batch_entry("p", 0, &messages)], HUNDRED)]
     {
         let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).start();
         let _ = weir.register(LATE, &late).ok();
@@ -71,7 +73,7 @@ fn main() {
             let binding =
                 json!({ "topic": topic, "filters": [{ "class": LATE, "config": { "minutes": 60 } }] });
             let _ = weir.put("/weir/v1/bindings", &binding).ok();
-            // Nothing goes that this has not had.
+            // This subscription retains the backlog.
             let _ = load::open(weir.pulsar, topic).subscribe(topic, "keeps", 1, 2);
             let _ = load::publish(
                 weir.pulsar,

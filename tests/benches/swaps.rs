@@ -1,10 +1,11 @@
-//! A thousand swaps of a filter while fifty thousand messages a second pass it: nothing is lost, nothing comes
-//! twice, and what the versions held is given back.
+//! Benchmark of 1,000 filter hot swaps under 50,000 messages per second.
 //!
-//! Two components of the same source take turns, found compiled, as fast as weir takes them. A second weir gets
-//! the same traffic and no swaps: what the store holds of so many messages is in both figures of memory.
+//! It checks that no message is lost or duplicated, and that the memory of old versions is released. Two
+//! components built from the same source, both in the compile cache, are registered alternately as fast as
+//! weir accepts them. A second weir instance gets the same traffic without swaps, so the store's memory use
+//! appears in both results.
 //!
-//! Run by `make bench`; exits with 1 when the bar is not held.
+//! Run with `make bench`. Exits with 1 if the target was missed.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,18 +22,20 @@ const CLASS: &str = "demo.UrgentWest";
 
 const SWAPS: usize = 1000;
 const PAIRS: usize = 3;
-/// Swaps of both weirs before any traffic: threads start and allocators take room that is used again later.
+/// Warm-up swaps on both instances before any traffic. They start threads and let the allocators reserve
+/// memory that is reused later.
 const FIRST: usize = 200;
 const BATCH: u64 = 100;
-/// A batch after each: fifty thousand messages a second.
+/// Interval between batches, which gives 50,000 messages per second.
 const PAUSE: Duration = Duration::from_millis(2);
 
 const PERMITS: u64 = 100_000;
 
-/// Memory after the swaps, over that of the weir without: the median of pairs.
+/// Maximum ratio of the memory after the swaps to that of the instance without swaps, as the median over all
+/// pairs.
 const BAR: f64 = 1.05;
 
-/// Publishes until `enough`; how many batches, and in what time.
+/// Publishes until `stop` is set, advancing `sequence` for each batch. Returns the elapsed time.
 fn publish(
     producer: &mut Connection,
     sequence: &mut u64,
@@ -44,7 +47,7 @@ fn publish(
     let begun = Instant::now();
     let first = *sequence;
     while !enough.load(Ordering::Relaxed) {
-        let due = PAUSE * u32::try_from(*sequence - first).expect("a bench is short");
+        let due = PAUSE * u32::try_from(*sequence - first).expect("the batch count fits in u32");
         thread::park_timeout(due.saturating_sub(begun.elapsed()));
         let message = batch_entry("p", *sequence, &messages);
         let body = Fields::new().int(1, 1).int(2, *sequence).int(3, BATCH);
@@ -58,17 +61,17 @@ fn publish(
     begun.elapsed()
 }
 
-/// Takes the batch that has this number, and acknowledges it.
+/// Receives and acknowledges the batch with the expected sequence number.
 ///
 /// # Panics
-/// When another one comes.
+/// Panics if a different batch arrives.
 fn take(consumer: &mut Connection, expected: u64) {
     let received = consumer.read_kind(kind::MESSAGE);
-    // Magic, checksum, and the size of the metadata.
+    // The entry starts with the magic number, the checksum and the metadata size.
     let size = received.entry[6..10].iter().fold(0, |size, byte| size << 8 | usize::from(*byte));
-    let metadata = Message::read(&received.entry[10..10 + size]).expect("an entry's metadata");
-    assert_eq!((metadata.int(2), metadata.int(11)), (Some(expected), Some(BATCH)), "lost, or twice");
-    let id = received.body.message(2).expect("a message has a position");
+    let metadata = Message::read(&received.entry[10..10 + size]).expect("the entry has valid metadata");
+    assert_eq!((metadata.int(2), metadata.int(11)), (Some(expected), Some(BATCH)), "a batch was lost or duplicated");
+    let id = received.body.message(2).expect("the message has an ID");
     let id = Fields::new().int(1, id.int(1).unwrap_or(0)).int(2, id.int(2).unwrap_or(0)).done();
     consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
     let half = PERMITS / 2 / BATCH;
@@ -77,7 +80,7 @@ fn take(consumer: &mut Connection, expected: u64) {
     }
 }
 
-/// The two ends of the topic.
+/// The producer and the consumer of the topic.
 struct Ends {
     producer: Connection,
     consumer: Connection,
@@ -94,7 +97,7 @@ impl Ends {
         Self { producer, consumer, sequence: 0 }
     }
 
-    /// Lets messages pass while `work` is done; how many a second.
+    /// Runs traffic while `work` executes and returns the rate in messages per second.
     fn while_doing(&mut self, work: impl FnOnce()) -> f64 {
         let enough = AtomicBool::new(false);
         let first = self.sequence;
@@ -103,14 +106,14 @@ impl Ends {
         let time = thread::scope(|scope| {
             let publishing = scope.spawn(|| {
                 let told = sender;
-                publish(producer, sequence, &enough, &|next| told.send(next).expect("the consumer waits"))
+                publish(producer, sequence, &enough, &|next| told.send(next).expect("the consumer is running"))
             });
             scope.spawn(move || sent.iter().for_each(|next| take(consumer, next - 1)));
             work();
             enough.store(true, Ordering::Relaxed);
-            publishing.join().expect("publishing goes on")
+            publishing.join().expect("the producer thread succeeds")
         });
-        #[expect(clippy::cast_precision_loss, reason = "a bench is short")]
+        #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
         let messages = ((self.sequence - first) * BATCH) as f64;
         messages / time.as_secs_f64()
     }
@@ -122,14 +125,14 @@ fn swap(weir: &Weir, artifacts: [&[u8]; 2], times: usize) {
     }
 }
 
-/// What traffic and swaps leave behind.
+/// Result of one run.
 struct Row {
     taken: Duration,
     rate: f64,
     resident: f64,
 }
 
-/// Traffic for as long as `work` takes, on a weir of its own that knows both components.
+/// Runs traffic for the duration of `work` on a new weir instance that has compiled both components.
 fn run(artifacts: [&[u8]; 2], work: impl FnOnce(&Weir)) -> Row {
     let weir = Home::new().start();
     swap(&weir, artifacts, FIRST);
@@ -140,23 +143,24 @@ fn run(artifacts: [&[u8]; 2], work: impl FnOnce(&Weir)) -> Row {
     let rate = ends.while_doing(|| {
         work(&weir);
         taken = begun.elapsed();
-        // Old versions end with their last batch.
+        // Old versions are released when their last batch finishes.
         thread::park_timeout(Duration::from_secs(1));
     });
     Row { taken, rate, resident: weir.resident() as f64 / 1_048_576.0 }
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn measure() -> Option<bool> {
     let one = artifacts::read("urgent-west", Form::Component)?;
     let other = artifacts::salted(&one, 1);
     let both = [other.as_slice(), &one];
     println!(
-        "{SWAPS} swaps of a component under traffic, and none; each batch of {BATCH} came once, in order\n"
+        "{SWAPS} component swaps under traffic, compared with none; each batch of {BATCH} arrived \
+             once, in order\n"
     );
     println!(
         "{:>10}{:>16}{:>16}{:>16}{:>16}",
-        "seconds", "messages/s", "untouched", "resident, MiB", "untouched"
+        "seconds", "messages/s", "baseline", "resident, MiB", "baseline"
     );
     let mut ratios: Vec<f64> = (0..PAIRS)
         .map(|_| {
@@ -177,13 +181,13 @@ fn measure() -> Option<bool> {
     let ratio = ratios[PAIRS / 2];
     let held = ratio <= BAR;
     println!(
-        "memory, over that of the untouched: {ratio:.2}x  bar {BAR}x {}",
-        if held { "held" } else { "NOT HELD" }
+        "memory relative to the baseline: {ratio:.2}x  target {BAR}x {}",
+        if held { "met" } else { "MISSED" }
     );
     Some(held)
 }
 
 fn main() -> ExitCode {
-    // Without guests, `is_there` has said so.
+    // If the guests are missing, `is_available` has already reported it.
     if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -1,6 +1,5 @@
-// `demo.Swap`: accepts the numbers that leave `REMAINDER` when they are halved. One source of two guests,
-// `even` and `odd`, each of which includes it: a test that replaces one by the other while messages flow sees
-// which of them judged each message.
+// `demo.Swap` accepts messages whose number modulo 2 equals `REMAINDER`. The guests `even` and `odd` both
+// include this source. A test that swaps them under traffic can tell which version evaluated each message.
 
 use weir_plugin_api::{Error, Fields, Message, MessageFilter, Verdict, export};
 

@@ -1,4 +1,4 @@
-//! Extensions as files: those built from source, and those that are wrong on purpose.
+//! Extension artifacts for tests: those built from source, and generated ones with deliberate faults.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// The ending of a file of this form.
+    /// Returns the file extension of this form.
     #[must_use]
     pub fn ending(self) -> &'static str {
         match self {
@@ -23,30 +23,30 @@ impl Form {
     }
 }
 
-/// The path of a built extension, by its crate.
+/// Returns the path of the artifact built from the crate `name`.
 #[must_use]
 pub fn path(name: &str, form: Form) -> PathBuf {
     crate::target().join("guests").join(format!("{name}.{}", form.ending()))
 }
 
-/// A built extension's bytes; `None`, said loudly, if it is not built and may be left out.
+/// Reads a built artifact. Returns `None`, with a warning, if it is missing and skipping is allowed.
 ///
 /// # Panics
-/// When it is not built.
+/// Panics if it is missing and skipping is not allowed.
 #[must_use]
 pub fn read(name: &str, form: Form) -> Option<Vec<u8>> {
     let path = path(name, form);
-    crate::is_there(&path, "guests").then(|| std::fs::read(&path).expect("a built extension can be read"))
+    crate::is_there(&path, "guests").then(|| std::fs::read(&path).expect("the built artifact is readable"))
 }
 
-/// The checksum by which weir names an artifact: CRC32 as eight hex digits.
+/// Returns the checksum that identifies an artifact in weir: CRC32 as eight hex digits.
 #[must_use]
 pub fn crc32(artifact: &[u8]) -> String {
     format!("{:08x}", crc32fast::hash(artifact))
 }
 
-/// Artifacts that are wrong, each with what is wrong about it; made from a good component and a good
-/// library of the same class, which `class` names.
+/// Returns invalid artifacts, each with a label for its fault. `component` and `library` are valid artifacts
+/// of the class `class`, from which some of them are derived.
 #[must_use]
 pub fn bad(class: &str, component: &[u8], library: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     vec![
@@ -72,7 +72,7 @@ fn looping_in_configure(class: &str) -> Vec<u8> {
     component_text(&text_of(class, 0).replace(answer, &format!("(loop $for_ever (br $for_ever)) {answer}")))
 }
 
-/// Bytes that are nothing, the same in every run.
+/// Returns deterministic pseudo-random bytes.
 fn noise(n: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut byte = || {
@@ -82,7 +82,7 @@ fn noise(n: usize) -> Vec<u8> {
     (0..n).map(|_| byte()).collect()
 }
 
-/// A library whose header says that it is for the other one of x86-64 and AArch64.
+/// Changes the machine type in the library's ELF header from x86-64 to AArch64, or vice versa.
 fn for_another_cpu(library: &[u8]) -> Vec<u8> {
     const MACHINE_AT: usize = 18;
     const X86_64: u8 = 62;
@@ -92,64 +92,65 @@ fn for_another_cpu(library: &[u8]) -> Vec<u8> {
     library
 }
 
-/// A filter that takes no configuration without `minutes`, and does nothing else.
+/// Builds a filter whose configuration schema requires `minutes`. Only `describe` is implemented.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn in_need_of_minutes(class: &str) -> Vec<u8> {
     let description = format!(
         r#"{{"class":"{class}","kinds":["filter"],"version":"1","contract":"1.0","schema":{{"type":"object","required":["minutes"]}}}}"#
     );
-    // `describe` gives back where its text lies: first the place and the length of it.
+    // `describe` returns a pointer to the address and length of its text.
     let text = description.replace('"', "\\22");
     let length = little_endian(description.len());
     let data = format!(r#"(data (i32.const 0) "\10\00\00\00{length}") (data (i32.const 16) "{text}")"#);
     with_memory(class, "1.0.0", &data, "(i32.const 0)")
 }
 
-/// A filter of this class that is registered and configured like a good one, and traps on every batch.
+/// Builds a filter that registers and configures normally, but traps on every batch.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn trapping(class: &str) -> Vec<u8> {
     filter(class, "trapping", "[]", "unreachable", "")
 }
 
-/// As [`trapping`], and goes on for ever with every batch.
+/// Builds a filter like [`trapping`] that loops forever on every batch.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn looping(class: &str) -> Vec<u8> {
     filter(class, "looping", "[]", "(loop $for_ever (br $for_ever)) unreachable", "")
 }
 
-/// As [`trapping`], and takes all memory that it can get with every batch.
+/// Builds a filter like [`trapping`] that grows its memory to the limit on every batch.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn growing(class: &str) -> Vec<u8> {
     let grow = "(loop $more (br_if $more (i32.ne (memory.grow (i32.const 16)) (i32.const -1)))) unreachable";
     filter(class, "growing", "[]", grow, "")
 }
 
-/// As [`growing`], of a table.
+/// Builds a filter like [`growing`] that grows a table instead of its memory.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn growing_a_table(class: &str) -> Vec<u8> {
     let grow = "(loop $more (br_if $more (i32.ne (table.grow (ref.null func) (i32.const 4096)) (i32.const -1)))) unreachable";
     filter(class, "growing a table", "[]", grow, "(table 1 funcref)")
 }
 
-/// As [`trapping`], and answers each batch with so many bytes, which it may not have.
+/// Builds a filter like [`trapping`] that returns `bytes` verdict bytes for every batch, even if that exceeds
+/// its memory.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn answering(class: &str, bytes: u32) -> Vec<u8> {
     let answer = format!(
@@ -161,33 +162,33 @@ pub fn answering(class: &str, bytes: u32) -> Vec<u8> {
     filter(class, "answering", "[]", &answer, "")
 }
 
-/// A filter of this class that wants four gibibytes of memory before it is asked anything.
+/// Builds a filter that requires 4 GiB of memory at instantiation.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn starting_with_4_gib(class: &str) -> Vec<u8> {
     filter(class, "starting large", "[]", "unreachable", "(memory 65536)")
 }
 
-/// A component that wants something of weir that no contract knows.
+/// Builds a component with an import that no contract version defines.
 ///
 /// # Panics
-/// When its text is not where it was.
+/// Panics if its source file is missing.
 #[must_use]
 pub fn wanting_more() -> Vec<u8> {
     let text = crate::workspace().join("tests/wat/unknown-import.wat");
-    wat::parse_file(text).expect("the text is a component")
+    wat::parse_file(text).expect("the text is a valid component")
 }
 
-/// A filter of this class that accepts everything, and reads nothing.
+/// Builds a filter that reads no fields and accepts every message.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn accepting(class: &str) -> Vec<u8> {
-    // No error, and as many zeros as the batch has messages: its second word counts them. What is written into
-    // the memory lies far below.
+    // Return success and one zero byte per message; the second word of the batch is the message count. The
+    // zeros come from a region far above anything that is written.
     let zeros = 60 * 65536;
     filter(
         class,
@@ -203,10 +204,10 @@ pub fn accepting(class: &str) -> Vec<u8> {
     )
 }
 
-/// A filter of this class that rejects everything, and takes some ten microseconds for each message.
+/// Builds a filter that spends about ten microseconds per message and filters out all of them.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn costly(class: &str) -> Vec<u8> {
     let ones = 60 * 65536;
@@ -223,11 +224,11 @@ pub fn costly(class: &str) -> Vec<u8> {
     filter(class, "costly", "[]", &judge, "")
 }
 
-/// A filter of this class that is registered and configured like a good one, and takes compilers long: its
-/// functions hold more values alive, over more branches, than a processor has registers. About a megabyte.
+/// Builds a filter of about 1 MB that registers and configures normally, but is slow to compile. Its
+/// functions keep more values live across many branches than a CPU has registers.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn hard_to_compile(class: &str) -> Vec<u8> {
     const FUNCTIONS: usize = 40;
@@ -238,7 +239,7 @@ pub fn hard_to_compile(class: &str) -> Vec<u8> {
         let _ = write!(more, "(func (export \"hard-{function}\") (param i64) (result i64)");
         let _ = write!(more, "(local {})", "i64 ".repeat(LOCALS));
         for n in 0..BRANCHES {
-            // Steps that share no factor with the number of locals: each meets each.
+            // The steps are coprime to the number of locals, so each of them visits every local.
             let [from, to, with] = [7, 11, 13].map(|step| (n * step + function) % LOCALS);
             let _ = write!(
                 more,
@@ -251,24 +252,24 @@ pub fn hard_to_compile(class: &str) -> Vec<u8> {
     filter(class, "hard", "[]", "unreachable", &more)
 }
 
-/// The same component with other bytes: a custom section that says `salt`.
+/// Appends a custom section containing `salt`, which changes the component's bytes but not its behaviour.
 #[must_use]
 pub fn salted(component: &[u8], salt: u64) -> Vec<u8> {
-    // Section 0: its size, then its name (the name's length first), then what it likes.
+    // A custom section has ID 0, followed by its size, its length-prefixed name and arbitrary content.
     let mut section = vec![0, 13, 4, b's', b'a', b'l', b't'];
     section.extend_from_slice(&salt.to_le_bytes());
     [component, &section].concat()
 }
 
-/// A filter of this class that accepts everything, but gives three verdicts too many for a batch in whose
-/// properties `do` there is a `b`.
+/// Builds a filter that accepts every message, but returns three verdicts too many if any `do` property in
+/// the batch contains a `b`.
 ///
 /// # Panics
-/// Never: its text is a component.
+/// Never panics: the generated text is a valid component.
 #[must_use]
 pub fn answering_badly(class: &str) -> Vec<u8> {
     let judge = r#"(local $at i32) (local $end i32) (local $excess i32)
-        ;; The texts of the first column, up to the end of the batch.
+        ;; Scan the strings from the first column to the end of the batch.
         (local.set $at (i32.add (local.get 0) (i32.load (i32.add (local.get 0) (i32.const 28)))))
         (local.set $end (i32.add (local.get 0) (local.get 1)))
         (block $done
@@ -278,7 +279,7 @@ pub fn answering_badly(class: &str) -> Vec<u8> {
                     (then (local.set $excess (i32.const 3))))
                 (local.set $at (i32.add (local.get $at) (i32.const 1)))
                 (br $next)))
-        ;; No error, and as many zeros as there are messages, and more.
+        ;; Return success and one zero per message, plus the excess.
         (i32.store (i32.const 12288) (i32.const 0))
         (i32.store (i32.const 12292) (i32.const 32768))
         (i32.store (i32.const 12296)
@@ -287,13 +288,12 @@ pub fn answering_badly(class: &str) -> Vec<u8> {
     filter(class, "answering badly", r#"[{"property":"do"}]"#, judge, "")
 }
 
-/// A filter that says of itself what it should, reads these fields, and judges as `judge` does, with `more` in its
-/// module.
-/// The text of a component, of this class, that says the same of every message: 0 accepts, 1 rejects, 3 returns an
-/// error.
+/// Returns the WAT source of a filter that gives every message the same verdict: 0 accepts, 1 filters out, 3
+/// returns an error.
 #[must_use]
 pub fn text_of(class: &str, verdict: u8) -> String {
-    // The number of messages is the second word of a batch. Back goes where the verdicts lie, and how many they are.
+    // The second word of a batch is the message count. The result holds the address and the number of the
+    // verdicts.
     let judge = format!(
         "(memory.fill (i32.const 12288) (i32.const {verdict}) (i32.load offset=4 (local.get 0)))
          (i32.store (i32.const 4100) (i32.const 12288))
@@ -318,9 +318,9 @@ fn filter_text(class: &str, version: &str, reads: &str, judge: &str, more: &str)
             (core module $m
                 (memory (export "memory") 64)
                 (data (i32.const 0) "\10\00\00\00{length}") (data (i32.const 16) "{text}")
-                ;; What `configure` gives back: no error, and the fields that it reads.
+                ;; Result of `configure`: success and the fields that the filter reads.
                 (data (i32.const 8192) "\00\00\00\00\10\20\00\00{reads_length}") (data (i32.const 8208) "{reads}")
-                ;; A batch lies in the mebibyte behind what is written here.
+                ;; Batches are allocated in the mebibyte after the static data.
                 (func (export "realloc") (param i32 i32 i32 i32) (result i32) (i32.const 65536))
                 (func (export "describe") (result i32) (i32.const 0))
                 (func (export "configure") (param i32 i32) (result i32) (i32.const 8192))
@@ -340,13 +340,13 @@ fn filter_text(class: &str, version: &str, reads: &str, judge: &str, more: &str)
     )
 }
 
-/// A length as the text format of WebAssembly writes bytes.
+/// Encodes a length as four little-endian bytes in WAT string syntax.
 fn little_endian(length: usize) -> String {
-    let length = u32::try_from(length).expect("a description is short");
+    let length = u32::try_from(length).expect("the length fits in u32");
     length.to_le_bytes().iter().map(|byte| format!("\\{byte:02x}")).collect()
 }
 
-/// A component that exports what a filter exports, of a version, and whose `describe` does `body`.
+/// Builds a component that exports the filter interfaces at `version`, with `body` as the body of `describe`.
 fn described(class: &str, version: &str, body: &str) -> Vec<u8> {
     with_memory(class, version, "", body)
 }
@@ -376,5 +376,5 @@ fn with_memory(class: &str, version: &str, data: &str, body: &str) -> Vec<u8> {
 }
 
 fn component_text(text: &str) -> Vec<u8> {
-    wat::parse_str(text).expect("the text is a component")
+    wat::parse_str(text).expect("the text is a valid component")
 }

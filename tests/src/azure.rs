@@ -1,4 +1,4 @@
-//! Azure Blob Storage as Microsoft's own emulator speaks it, over a folder.
+//! Azure Blob Storage for tests, provided by Microsoft's Azurite emulator and backed by a directory.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -7,25 +7,26 @@ use std::process::{Child, Command, Stdio};
 
 use crate::weir::Home;
 
-/// The container that is there.
+/// Container that is created at startup.
 const CONTAINER: &str = "archive";
-/// The emulator's one account, and its key, which its documentation names.
+/// The emulator's only account, as published in its documentation.
 const ACCOUNT: &str = "devstoreaccount1";
-/// Its key; it must not be found anywhere all the same.
+/// The account's published key. Tests still check that weir never exposes it.
 pub const KEY: &str =
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// A running emulator. Killed when dropped; its folder stays.
+/// A running emulator. Dropping it kills the process and leaves the directory in place.
 pub struct Azure {
     child: Child,
     address: SocketAddr,
 }
 
 impl Azure {
-    /// Starts one over a folder, with a container. `None`, said loudly, if it is missing and may be.
+    /// Starts the emulator on a directory and creates the container. Returns `None`, with a warning, if the
+    /// emulator is missing and skipping is allowed.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start(folder: &Path) -> Option<Self> {
         let emulator = crate::target().join("tools/azurite");
@@ -40,17 +41,17 @@ impl Azure {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .expect("the emulator is started");
-        let said = BufReader::new(child.stdout.as_mut().expect("piped above")).lines();
+            .expect("the emulator starts");
+        let said = BufReader::new(child.stdout.as_mut().expect("stdout is piped")).lines();
         let address =
             said.map_while(Result::ok).find_map(|line| line.split_once("listens on http://")?.1.parse().ok());
-        let address = address.expect("the emulator says where it listens");
+        let address = address.expect("the emulator prints its address");
         let azure = Self { child, address };
         let made = Command::new("node")
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/azure/container.mjs"))
             .args([&azure.url(), CONTAINER, ACCOUNT, KEY])
             .status();
-        assert!(made.is_ok_and(|status| status.success()), "a container is made");
+        assert!(made.is_ok_and(|status| status.success()), "failed to create the container");
         Some(azure)
     }
 
@@ -58,7 +59,7 @@ impl Azure {
         format!("http://{}/{ACCOUNT}", self.address)
     }
 
-    /// Has a weir offload to it.
+    /// Configures weir to offload to this emulator.
     #[must_use]
     pub fn offload_to(&self, home: Home) -> Home {
         home.set(&format!("offload.to=azure://{CONTAINER}/weir"))
@@ -70,7 +71,7 @@ impl Azure {
 
 impl Drop for Azure {
     fn drop(&mut self) {
-        // Ended or not, nothing of it stays.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,4 +1,5 @@
-//! A real RocketMQ: a name server and a broker of one version, on loopback, with everything of theirs in one folder.
+//! A real RocketMQ cluster for tests: a name server and a broker of one version on loopback, with all files
+//! in one directory.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -13,16 +14,16 @@ use crate::java::NameServer;
 use crate::rocketmq::Remoting;
 use crate::wait::until;
 
-/// What the programs' files are called.
+/// Process names, also used for their configuration and log files.
 const NAME_SERVER: &str = "namesrv";
 const BROKER: &str = "broker";
 const SECOND: &str = "second";
 const FILTER_SERVER: &str = "filtersrv";
 
-/// Small and quick to start: a test runs several.
+/// JVM options for a small heap and fast startup, since a test runs several JVMs.
 const SMALL: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms64m", "-Xmx512m"];
 
-/// Requests.
+/// Request codes.
 const CREATE_TOPIC: i64 = 17;
 const CLUSTER: i64 = 106;
 
@@ -32,9 +33,9 @@ pub struct Cluster {
     options: Vec<String>,
     folder: TempDir,
     name_server: SocketAddr,
-    /// Where the broker listens.
+    /// The broker's address.
     pub broker: SocketAddr,
-    /// By what they are; dropped in this order.
+    /// Running processes by name, dropped in this order.
     running: Vec<(&'static str, Java)>,
     topics: u32,
 }
@@ -43,7 +44,7 @@ struct Java(Child);
 
 impl Drop for Java {
     fn drop(&mut self) {
-        // Ended or not, nothing of it stays.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -55,18 +56,18 @@ impl NameServer for Cluster {
     }
 }
 
-/// Where ports are looked for: below those that the system gives to whoever connects, as one may be taken before Java
-/// has started.
+/// Port range for the servers. It is below the ephemeral range, where an outgoing connection could take a
+/// port before Java has started.
 const PORTS: std::ops::Range<u32> = 20_000..32_000;
 
-/// A port that is free together with its neighbours: a broker listens at the port, two below, and one above.
+/// Finds a free broker port. A broker also listens on `port - 2` and `port + 1`, so those must be free too.
 fn free() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     until("free ports", || {
-        // Processes of tests begin at different places.
+        // Each test process starts at a different position in the range.
         let nth = std::process::id() * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
         let places = (PORTS.end - PORTS.start) / 4;
-        let port = u16::try_from(PORTS.start + 2 + nth % places * 4).expect("they are ports");
+        let port = u16::try_from(PORTS.start + 2 + nth % places * 4).expect("the range contains only valid ports");
         let bound = [port, port - 2, port + 1].map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
         bound.into_iter().collect::<Result<Vec<_>, _>>()?;
         Ok::<_, std::io::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
@@ -74,26 +75,26 @@ fn free() -> SocketAddr {
 }
 
 impl Cluster {
-    /// Starts one. `None`, said loudly, if that version is missing and may be.
+    /// Starts a cluster. Returns `None`, with a warning, if this version is missing and skipping is allowed.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start(version: &str) -> Option<Self> {
         Self::start_with(version, SMALL)
     }
 
-    /// The same with these options of Java.
+    /// Starts a cluster like [`Self::start`], with the given JVM options.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start_with(version: &str, options: &[&str]) -> Option<Self> {
         let jars = crate::target().join("rocketmq").join(version);
         if !crate::is_there(&jars.join(".ready"), "rocketmq") {
             return None;
         }
-        let folder = tempfile::tempdir().expect("a folder for the cluster");
+        let folder = tempfile::tempdir().expect("the cluster directory is created");
         let (name_server, broker) = (free(), free());
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         let mut cluster = Self { jars, options, folder, name_server, broker, running: Vec::new(), topics: 0 };
@@ -102,32 +103,32 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// `kill -9` of the broker; waits until the name server knows of it.
+    /// Kills the broker with SIGKILL and waits until the name server has removed it.
     ///
     /// # Panics
-    /// When that does not come to know it.
+    /// Panics if the name server does not remove it in time.
     pub fn kill_broker(&mut self) {
         self.running.retain(|(what, _)| *what != BROKER);
         self.wait_for_name_server(self.broker, false);
     }
 
-    /// From now on the broker is to be found elsewhere, once it is started again.
+    /// Assigns the broker a new address for its next start.
     pub fn move_broker(&mut self) {
         self.broker = free();
     }
 
-    /// Starts the broker with the messages that it had, and waits until the name server knows it there.
+    /// Starts the broker with its existing messages and waits until the name server lists it.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     pub fn start_broker(&mut self) {
         self.run_broker(BROKER, self.broker);
     }
 
-    /// Starts another broker of the same cluster, with messages of its own; gives back where it listens.
+    /// Starts a second broker in the cluster, with its own store, and returns its address.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     pub fn start_second_broker(&mut self) -> SocketAddr {
         let address = free();
         self.run_broker(SECOND, address);
@@ -152,40 +153,40 @@ impl Cluster {
 
     fn wait_for_name_server(&self, broker: SocketAddr, knows_broker: bool) {
         let broker = broker.to_string();
-        until("the name server to know how it is with the broker", || {
+        until("the name server to reflect the broker's state", || {
             let answer = Remoting::try_connect(self.name_server)?.ask(CLUSTER, &json!({}), b"");
             let text = String::from_utf8_lossy(&answer.body).into_owned();
             if text.contains(&broker) == knows_broker { Ok(()) } else { Err(std::io::Error::other(text)) }
         });
     }
 
-    /// Starts RocketMQ's own filter server beside the broker. It registers itself within seconds.
+    /// Starts RocketMQ's own filter server for the broker. It registers itself within seconds.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     pub fn start_filter_server(&mut self) {
-        // It registers with the broker that listens at this port.
+        // The filter server registers with the broker on this port.
         let config = format!("listenPort={}\nnamesrvAddr={}\n", self.broker.port(), self.name_server);
         self.run(FILTER_SERVER, "filtersrv.FiltersrvStartup", &config);
     }
 
-    /// The process of the broker, and that of the filter server.
+    /// Returns the process IDs of the broker and the filter server.
     ///
     /// # Panics
-    /// When one does not run.
+    /// Panics if either is not running.
     #[must_use]
     pub fn processes(&self) -> [u32; 2] {
         [BROKER, FILTER_SERVER].map(|wanted| {
             let found = self.running.iter().find(|(what, _)| *what == wanted);
-            found.expect("it runs").1.0.id()
+            found.expect("the process is running").1.0.id()
         })
     }
 
-    /// Has the broker tell the name server what it knows, filter servers included, and not only every thirty seconds:
-    /// it does when there is a new topic.
+    /// Makes the broker register with the name server now, including its filter servers, by creating a topic.
+    /// Otherwise it registers only every 30 seconds.
     ///
     /// # Panics
-    /// When it does not make one.
+    /// Panics if the topic cannot be created.
     pub fn tell(&mut self) {
         self.topics += 1;
         let fields = json!({
@@ -199,13 +200,13 @@ impl Cluster {
     fn run(&mut self, what: &'static str, class: &str, config: &str) {
         let folder = self.folder.path();
         let (conf, logs) = (folder.join("conf"), folder.join(format!("{what}.log")));
-        fs::create_dir_all(&conf).expect("a folder for configurations");
+        fs::create_dir_all(&conf).expect("the configuration directory is created");
         let file = conf.join(format!("{what}.conf"));
-        fs::write(&file, config).expect("a configuration is written");
-        // 4.2.0 loads its file by name, and does not start without one.
+        fs::write(&file, config).expect("the configuration is written");
+        // 4.2.0 loads its logging configuration by name and does not start without it.
         let quiet = "<configuration><root level=\"OFF\"/></configuration>";
-        fs::write(conf.join(format!("logback_{what}.xml")), quiet).expect("a configuration is written");
-        let log = fs::File::create(&logs).expect("a file for what it says");
+        fs::write(conf.join(format!("logback_{what}.xml")), quiet).expect("the logging configuration is written");
+        let log = fs::File::create(&logs).expect("the log file is created");
         let mut command = Command::new("java");
         command.args(&self.options);
         for package in ["java.nio", "sun.nio.ch", "jdk.internal.ref"] {
@@ -214,10 +215,10 @@ impl Cluster {
         command
             .arg(format!("-Drocketmq.home.dir={}", folder.display()))
             .arg(format!("-Duser.home={}", folder.display()))
-            // 4.2.0's filter server has a receive buffer of a kilobyte otherwise, and crawls.
+            // By default, the 4.2.0 filter server has a 1 KiB receive buffer and is very slow.
             .arg("-Dcom.rocketmq.remoting.socket.rcvbuf.size=131072")
             .arg("-Dcom.rocketmq.remoting.socket.sndbuf.size=131072")
-            // It takes no messages on a disk that is nine tenths full, however large that is.
+            // By default, the broker rejects messages when the disk is 90% full, regardless of its size.
             .arg("-Drocketmq.broker.diskSpaceWarningLevelRatio=0.99")
             .arg("-cp")
             .arg(self.jars.join("*"))
@@ -225,9 +226,9 @@ impl Cluster {
             .arg("-c")
             .arg(file)
             .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a file has handles"))
+            .stdout(log.try_clone().expect("the log file handle is cloned"))
             .stderr(log);
-        let child = command.spawn().expect("java is started");
+        let child = command.spawn().expect("java starts");
         self.running.push((what, Java(child)));
     }
 }

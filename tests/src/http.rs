@@ -1,5 +1,5 @@
-//! One HTTP/1.1 call over a connection of its own. Enough for the admin address, and free to send what a
-//! well-behaved client would not.
+//! Minimal HTTP/1.1 client for the admin API, with one connection per request. It can also send requests that
+//! a well-behaved client would not.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,20 +8,20 @@ use serde_json::Value;
 
 use crate::wait::PATIENCE;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// As in `200`.
+    /// Status code, such as `200`.
     pub status: u16,
-    /// What came with it.
+    /// Response body.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// The body as JSON; `null` if there is none.
+    /// Parses the body as JSON. An empty body gives `null`.
     ///
     /// # Panics
-    /// When it is something else.
+    /// Panics if the body is not JSON.
     #[track_caller]
     #[must_use]
     pub fn json(&self) -> Value {
@@ -31,17 +31,17 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {self}"))
     }
 
-    /// The sentence of a refusal: `reason`.
+    /// Returns the `reason` field of an error response, or an empty string.
     #[must_use]
     pub fn reason(&self) -> String {
         let reason = serde_json::from_slice::<Value>(&self.body).ok();
         reason.and_then(|body| Some(body.get("reason")?.as_str()?.to_owned())).unwrap_or_default()
     }
 
-    /// The answer, if its status is one of the 200s.
+    /// Asserts a 2xx status and returns the response.
     ///
     /// # Panics
-    /// When it is not.
+    /// Panics on any other status.
     #[track_caller]
     #[must_use]
     pub fn ok(self) -> Self {
@@ -56,10 +56,10 @@ impl std::fmt::Display for Answer {
     }
 }
 
-/// Calls `method path` with a body and headers of one's own; the length is announced as it is.
+/// Sends a request with the given headers and body, adding the correct `Content-Length`.
 ///
 /// # Errors
-/// When the peer cannot be reached, does not answer in time, or does not speak HTTP.
+/// Fails if the server is unreachable, times out, or does not respond with HTTP.
 pub fn call(
     address: SocketAddr,
     method: &str,
@@ -71,7 +71,8 @@ pub fn call(
     let mut all = vec![("Content-Length", length.as_str())];
     all.extend_from_slice(headers);
     let mut stream = send_head(address, method, path, &all)?;
-    // A peer that refuses early may stop reading: its answer is what counts.
+    // A server that rejects the request early may stop reading. Its response takes precedence over the write
+    // error.
     let sent = stream.write_all(body);
     match read_answer(stream) {
         Ok(answer) => Ok(answer),
@@ -79,10 +80,10 @@ pub fn call(
     }
 }
 
-/// Calls `method path` with JSON; the answer has to be one of the 200s.
+/// Sends a request with a JSON body and asserts a 2xx status.
 ///
 /// # Panics
-/// When it is not, or there is none.
+/// Panics on any other status, or if there is no response.
 #[track_caller]
 pub fn send(address: SocketAddr, method: &str, path: &str, body: &Value) {
     let headers = [("Content-Type", "application/json")];
@@ -90,10 +91,10 @@ pub fn send(address: SocketAddr, method: &str, path: &str, body: &Value) {
     let _ = answer.unwrap_or_else(|error| panic!("{method} {path}: {error}")).ok();
 }
 
-/// Sends a request's head and gives the connection, for bodies that do not follow.
+/// Sends only the request head and returns the connection, for tests that withhold the body.
 ///
 /// # Errors
-/// When the peer cannot be reached.
+/// Fails if the server is unreachable.
 pub fn send_head(
     address: SocketAddr,
     method: &str,
@@ -112,10 +113,10 @@ pub fn send_head(
     Ok(stream)
 }
 
-/// Reads an answer up to the end of the connection.
+/// Reads the response from a connection.
 ///
 /// # Errors
-/// When none comes in time, or it is not HTTP.
+/// Fails on a timeout, or if the response is not HTTP.
 pub fn read_answer(stream: TcpStream) -> io::Result<Answer> {
     let broken = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let mut input = BufReader::new(stream);
@@ -139,7 +140,7 @@ pub fn read_answer(stream: TcpStream) -> io::Result<Answer> {
         _ if chunked => loop {
             line.clear();
             input.read_line(&mut line)?;
-            let size = usize::from_str_radix(line.trim(), 16).map_err(|_not_hex| broken("not a chunk"))?;
+            let size = usize::from_str_radix(line.trim(), 16).map_err(|_not_hex| broken("invalid chunk size"))?;
             let mut chunk = vec![0; size + 2];
             input.read_exact(&mut chunk)?;
             if size == 0 {

@@ -1,4 +1,5 @@
-//! Stock RocketMQ clients, in `tests/java/Client.java` and `tests/go/main.go`, talked to by lines.
+//! Stock RocketMQ clients, controlled through the line-based drivers `tests/java/Client.java` and
+//! `tests/go/main.go`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,17 +12,17 @@ use crate::rocketmq::Remoting;
 use crate::wait;
 use crate::weir::Weir;
 
-/// The client that is written in Go, in the place of a version.
+/// Pseudo-version that selects the Go client.
 pub const GO: &str = "go";
 
-/// The Python client, which wraps the C++ one, in the place of a version.
+/// Pseudo-version that selects the Python client, which wraps the C++ client.
 pub const PYTHON: &str = "python";
 
-/// Starts a client of this version with its arguments; `make java` or `make go` brings it. `None`, said loudly, if it is
-/// missing and may be.
+/// Starts the driver of a client version, as installed by `make java` or `make go`. Returns `None`, with a
+/// warning, if it is missing and skipping is allowed.
 ///
 /// # Panics
-/// When it cannot be started.
+/// Panics if it fails to start.
 #[must_use]
 pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
     if version == PYTHON {
@@ -33,13 +34,14 @@ pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
         return there.then(|| {
             let mut command = Command::new(client);
             command.args(arguments);
-            Script::spawn("the client in Go", command)
+            Script::spawn("the Go client", command)
         });
     }
     start_java(version, "Client", arguments)
 }
 
-/// Starts a class or a source file with the Java client of this version; `None` as for [`start`].
+/// Runs a class or source file with this version of the Java client. Returns `None` under the same conditions
+/// as [`start`].
 #[must_use]
 pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Script> {
     let folder = crate::target().join("java").join(version);
@@ -47,53 +49,54 @@ pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Scrip
         return None;
     }
     let mut command = Command::new("java");
-    // Small and quick to start: a test runs several. Their logs go beside what they are made of.
+    // Use a small heap and fast startup, since a test runs several JVMs. Client logs go to the client's
+    // installation directory.
     command
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"])
-        // 4.2.0 reaches into what later Javas close.
+        // 4.2.0 accesses internals that later Java versions encapsulate.
         .arg("--add-opens=java.base/java.nio=ALL-UNNAMED")
         .arg(format!("-Duser.home={}", folder.display()))
         .arg("-cp")
         .arg(class_path(&folder))
         .arg(main)
         .args(arguments);
-    Some(Script::spawn(&format!("the client of {version}"), command))
+    Some(Script::spawn(&format!("the Java client {version}"), command))
 }
 
-/// What a client is made of: its own class, and the jars beside it.
+/// Returns the class path of a driver: its own classes and the client jars.
 pub(crate) fn class_path(folder: &Path) -> String {
     format!("{0}/classes:{0}/*", folder.display())
 }
 
-/// A message as a consumer says it.
+/// A message as reported by a consumer driver.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Received {
-    /// Its body, a text.
+    /// Message body as text.
     pub body: String,
-    /// Its tag.
+    /// Message tag.
     pub tag: String,
-    /// Its queue.
+    /// Queue ID.
     pub queue: u32,
-    /// Its offset there.
+    /// Offset in the queue.
     pub offset: u64,
 }
 
-/// Where clients find a name server.
+/// A server that provides a RocketMQ name server.
 pub trait NameServer {
-    /// Its address.
+    /// Returns the name server's address.
     fn name_server(&self) -> SocketAddr;
 }
 
 impl NameServer for Weir {
     fn name_server(&self) -> SocketAddr {
-        self.rocketmq.expect("RocketMQ is served")
+        self.rocketmq.expect("the RocketMQ listener is enabled")
     }
 }
 
-/// Sends lines of tag, body and properties, and gives back what was said of them.
+/// Sends one message per line of tag, body and properties. Returns the producer's output lines.
 ///
 /// # Panics
-/// When the producer fails.
+/// Panics if the producer fails.
 #[track_caller]
 #[must_use]
 pub fn produce(
@@ -111,15 +114,15 @@ pub fn produce(
         match producer.line() {
             Some(line) if line == "done" => return Some(said),
             Some(line) => said.push(line),
-            None => panic!("the producer of {version} ended after {said:?}"),
+            None => panic!("producer {version} exited after printing {said:?}"),
         }
     }
 }
 
-/// A consumer that is ready.
+/// Starts a consumer and waits until it is ready.
 ///
 /// # Panics
-/// When it does not start.
+/// Panics if it fails to start.
 #[track_caller]
 #[must_use]
 pub fn consume(at: &impl NameServer, version: &str, arguments: &[&str]) -> Option<Script> {
@@ -130,22 +133,23 @@ pub fn consume(at: &impl NameServer, version: &str, arguments: &[&str]) -> Optio
     Some(consumer)
 }
 
-/// What RocketMQ's own admin tool prints; `None`, said loudly, if it is missing and may be.
+/// Runs RocketMQ's admin tool and returns its output. Returns `None`, with a warning, if the tool is missing
+/// and skipping is allowed.
 ///
 /// # Panics
-/// When it cannot be run.
+/// Panics if it cannot be run.
 #[must_use]
 pub fn admin_tool(at: &impl NameServer, arguments: &[&str]) -> Option<String> {
     let jars = crate::target().join("rocketmq/5.4.0");
     if !crate::is_there(&jars.join(".ready"), "rocketmq") {
         return None;
     }
-    // It looks for the file that says what it logs.
-    let home = tempfile::tempdir().expect("a folder for the tool");
+    // The tool requires a logging configuration file.
+    let home = tempfile::tempdir().expect("the tool's home directory is created");
     let configuration = home.path().join("conf");
-    std::fs::create_dir(&configuration).expect("an empty folder");
+    std::fs::create_dir(&configuration).expect("the configuration directory is created");
     let nothing = "<configuration><root level=\"OFF\"/></configuration>";
-    std::fs::write(configuration.join("logback_tools.xml"), nothing).expect("a new file");
+    std::fs::write(configuration.join("logback_tools.xml"), nothing).expect("the logging configuration is written");
     let output = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"])
         .arg(format!("-Drocketmq.home.dir={}", home.path().display()))
@@ -156,22 +160,22 @@ pub fn admin_tool(at: &impl NameServer, arguments: &[&str]) -> Option<String> {
         .args(arguments)
         .args(["-n", &at.name_server().to_string()])
         .output()
-        .expect("Java runs");
-    // It says there what was refused, and goes on.
+        .expect("java runs");
+    // The tool reports rejected requests on stderr and continues.
     let said = [output.stdout, output.stderr].concat();
     Some(String::from_utf8_lossy(&said).into_owned())
 }
 
-/// The next message that a consumer gets.
+/// Returns the next message that a consumer receives.
 ///
 /// # Panics
-/// When none comes in time.
+/// Panics on a timeout.
 #[track_caller]
 #[must_use]
 pub fn receive(consumer: &Script) -> Received {
-    let line = consumer.line().expect("it goes on");
+    let line = consumer.line().expect("the consumer is running");
     let parts: Vec<&str> = line.split('\t').collect();
-    let [body, tag, queue, offset] = parts[..] else { panic!("no message: {line:?}") };
+    let [body, tag, queue, offset] = parts[..] else { panic!("not a message: {line:?}") };
     Received {
         body: body.to_owned(),
         tag: tag.to_owned(),
@@ -180,10 +184,10 @@ pub fn receive(consumer: &Script) -> Received {
     }
 }
 
-/// The next `n` of them, in the order of their bodies.
+/// Returns the next `n` messages, sorted by body.
 ///
 /// # Panics
-/// When one does not come in time.
+/// Panics on a timeout.
 #[track_caller]
 #[must_use]
 pub fn receive_all(consumer: &Script, n: usize) -> Vec<Received> {
@@ -192,41 +196,42 @@ pub fn receive_all(consumer: &Script, n: usize) -> Vec<Received> {
     received
 }
 
-/// For each number a line to be sent: `TagA` for even ones, `TagB` for odd ones, and a property `n`.
+/// Builds a producer input line for each number, with the property `n` and the tag `TagA` (even) or `TagB`
+/// (odd).
 #[must_use]
 pub fn lines(numbers: std::ops::Range<u32>) -> Vec<String> {
     numbers.map(|n| format!("Tag{}\tmessage {n:03}\tn={n}", if n % 2 == 0 { "A" } else { "B" })).collect()
 }
 
-/// The bodies of those lines.
+/// Returns the message bodies that [`lines`] generates for these numbers.
 #[must_use]
 pub fn bodies(numbers: impl Iterator<Item = u32>) -> Vec<String> {
     numbers.map(|n| format!("message {n:03}")).collect()
 }
 
-/// Compares what was received with the numbers that were sent.
+/// Asserts that the received bodies match the expected numbers.
 ///
 /// # Panics
-/// When they differ.
+/// Panics if they differ.
 #[track_caller]
 pub fn check_bodies(received: &[Received], expected: impl Iterator<Item = u32>) {
     let found: Vec<String> = received.iter().map(|message| message.body.clone()).collect();
     assert_eq!(found, bodies(expected));
 }
 
-/// Waits until a group has committed that it is through with all there is of a topic: a consumer says a message a moment
-/// before its listener says yes to it.
+/// Waits until a group has committed offsets for all messages of a topic. This is needed because the driver
+/// prints a message shortly before its listener acknowledges it.
 ///
 /// # Panics
-/// When that does not come in time.
+/// Panics on a timeout.
 #[track_caller]
 pub fn until_passed(weir: &Weir, group: &str, topic: &str) {
-    let mut connection = Remoting::connect(weir.rocketmq.expect("it serves RocketMQ"));
-    // GET_MAX_OFFSET less QUERY_CONSUMER_OFFSET, over all queues.
+    let mut connection = Remoting::connect(weir.rocketmq.expect("the RocketMQ listener is enabled"));
+    // The lag is GET_MAX_OFFSET minus QUERY_CONSUMER_OFFSET, summed over all queues.
     let queue = |id: u32| json!({ "topic": topic, "queueId": id.to_string(), "consumerGroup": group });
     let mut ask = |code, id| connection.ask(code, &queue(id), b"").number("offset");
     let mut lag = || (0..4).map(|id| ask(30, id) - ask(14, id)).sum::<i64>();
-    wait::until("the group to have passed all", || match lag() {
+    wait::until("the group to commit all offsets", || match lag() {
         0 => Ok(()),
         lag => Err(lag),
     });

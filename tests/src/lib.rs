@@ -1,26 +1,26 @@
-//! The harness of the integration tests: a real `weir`, the stock Python client, bytes on a socket.
+//! Integration test harness: a real `weir` process, stock clients and raw protocol connections.
 //!
-//! | module | gives |
+//! | Module | Provides |
 //! | --- | --- |
-//! | [`weir`] | the `weir` binary on folders of its own and free ports: start, kill, stop, start again |
-//! | [`http`] | one call to the admin address |
-//! | [`pulsar`] | the Pulsar protocol by hand, byte by byte, independent of weir's own encoder |
-//! | [`load`] | as much of it as a server takes, and how long a message is under way: for benchmarks |
-//! | [`rocketmq`] | the RocketMQ protocol by hand |
-//! | [`python`] | scripts with the stock client, talked to by lines |
-//! | [`java`] | the same with stock RocketMQ clients |
+//! | [`weir`] | the `weir` binary with its own directories and free ports: start, kill, stop, restart |
+//! | [`http`] | requests to the admin API |
+//! | [`pulsar`] | a minimal Pulsar protocol client, independent of weir's encoder |
+//! | [`load`] | load generation and latency measurement for benchmarks |
+//! | [`rocketmq`] | a minimal RocketMQ protocol client |
+//! | [`python`] | line-based driver scripts for the stock Python client |
+//! | [`java`] | line-based drivers for stock RocketMQ clients |
 //! | [`cluster`] | a real RocketMQ name server and broker |
-//! | [`s3`] | a real S3 server, and a line to it that can be held and cut |
+//! | [`s3`] | a real S3 server, and a proxy that can stall or cut connections to it |
 //! | [`standalone`] | a real Pulsar broker |
-//! | [`stock`] | stock Pulsar clients of every language, all told what to do in the same lines |
-//! | [`reference`](mod@reference) | what a real Pulsar broker answered to questions |
-//! | [`written`] | files of the repository that tests write and compare |
-//! | [`wait`] | conditions with a deadline |
-//! | [`flights`] | the public data set |
-//! | [`artifacts`] | extensions built from `plugins/` and `tests/guests/`, and bad ones |
+//! | [`stock`] | stock Pulsar clients of every language behind one line protocol |
+//! | [`reference`](mod@reference) | recorded responses of a real Pulsar broker |
+//! | [`written`] | golden files that tests generate and compare |
+//! | [`wait`] | polling for a condition with a timeout |
+//! | [`flights`] | the public flights data set |
+//! | [`artifacts`] | extensions built from `plugins/` and `tests/guests/`, and invalid ones |
 //!
-//! What is needed and missing (the Python client, guests) fails a test, with the command that brings it;
-//! only outside CI, when `WEIR_TESTS_SKIP` names it, the test says loudly that it did nothing.
+//! A missing prerequisite, such as the Python client or the guests, fails the test and names the command that
+//! installs it. Outside CI, setting `WEIR_TESTS_SKIP` skips the test with a warning instead.
 
 pub mod artifacts;
 pub mod azure;
@@ -43,36 +43,38 @@ pub mod written;
 
 use std::path::{Path, PathBuf};
 
-/// The folder of everything built: `target`, wherever it is.
+/// Returns Cargo's target directory.
 ///
 /// # Panics
-/// When the test binary does not lie where Cargo puts it.
+/// Panics if the test binary is not in Cargo's usual location.
 #[must_use]
 pub fn target() -> PathBuf {
-    let test = std::env::current_exe().expect("a test binary has a path");
+    let test = std::env::current_exe().expect("the test binary has a path");
     // target/debug/deps/it-0123
-    test.ancestors().nth(3).expect("Cargo puts test binaries three folders deep").to_owned()
+    test.ancestors().nth(3).expect("Cargo puts test binaries three levels below the target directory").to_owned()
 }
 
-/// The workspace's folder.
+/// Returns the workspace directory.
 #[must_use]
 pub fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate lies in the workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is inside the workspace")
 }
 
-/// Whether `path`, which a test needs, is there. If it is not, the test fails with what to do; outside CI
-/// it may instead be left out by `WEIR_TESTS_SKIP=1`, which is said on standard error.
+/// Returns whether the prerequisite at `path` exists.
+///
+/// If it is missing, the test fails and names the `make` target that installs it. Outside CI,
+/// `WEIR_TESTS_SKIP=1` makes this print a warning to standard error and return `false` instead.
 ///
 /// # Panics
-/// When it is missing and may not be left out.
+/// Panics if it is missing and skipping is not allowed.
 #[must_use]
-#[expect(clippy::print_stderr, reason = "a test that did nothing says so where people look")]
+#[expect(clippy::print_stderr, reason = "a skipped test must be visible in the output")]
 pub fn is_there(path: &Path, make: &str) -> bool {
     if path.exists() {
         return true;
     }
     let may_skip = std::env::var_os("CI").is_none() && std::env::var_os("WEIR_TESTS_SKIP").is_some();
-    assert!(may_skip, "{} is missing: `make {make}` brings it", path.display());
+    assert!(may_skip, "{} is missing; run `make {make}`", path.display());
     eprintln!("SKIPPED, this test checked nothing: {} is missing (`make {make}`)", path.display());
     false
 }

@@ -1,7 +1,7 @@
-//! Load on a server of the Pulsar protocol, as a client makes it that costs next to nothing itself: frames are
-//! written as they are, and of what comes only the type is looked at. What is measured is the server.
+//! Low-overhead load generator for Pulsar protocol servers.
 //!
-//! A connection lives for one call, which ends before a server asks whether it is still alive.
+//! It writes prebuilt frames and parses only the type of incoming ones, so measurements reflect the server.
+//! Each connection lasts for one call, which ends before the server sends a keep-alive ping.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -11,69 +11,69 @@ use std::time::{Duration, Instant};
 use crate::pulsar::{Connection, Fields, Message, entry, frame_with, kind};
 use crate::wait;
 
-/// Entries that are sent and not acknowledged, at most; a stock client's queue of pending messages.
+/// Maximum number of unacknowledged entries, like a stock client's pending message queue.
 const PENDING: usize = 1000;
 
-/// Bytes that are written at once.
+/// Bytes buffered before each write.
 const WRITE: usize = 64 * 1024;
 
-/// Messages that a consumer has room for; half of them used up, as many are asked for again.
+/// Flow permits of a consumer. They are replenished when half are used.
 const PERMITS: u64 = 1000;
 
-/// Entries of a topic: those given, in turns, each of so many messages.
+/// The entries to publish to a topic.
 #[derive(Clone, Copy)]
 pub struct Entries<'a> {
-    /// What is sent, from its checksum's magic on.
+    /// Encoded entries, starting at the checksum magic. They are sent in rotation.
     pub given: &'a [Vec<u8>],
-    /// Of each.
+    /// Messages per entry.
     pub messages: u64,
-    /// How many are sent.
+    /// Total number of entries to send.
     pub count: u64,
 }
 
-/// Frames of which only the type matters.
+/// Frame reader that parses only the command type.
 struct Frames {
     from: BufReader<std::net::TcpStream>,
     frame: Vec<u8>,
 }
 
 impl Frames {
-    /// Reads on; the type of the next command.
+    /// Reads the next frame and returns its command type.
     fn next(&mut self) -> io::Result<u64> {
         let mut size = [0; 4];
         self.from.read_exact(&mut size)?;
         self.frame.resize(u32::from_be_bytes(size) as usize, 0);
         self.from.read_exact(&mut self.frame)?;
-        // Its length, the tag of its first field, and the type.
+        // The type follows the command length and the tag of the first field.
         Ok(self.frame[5].into())
     }
 
-    /// The next command of a type.
+    /// Reads until a command of the given type arrives.
     fn until(&mut self, wanted: u64) {
         loop {
-            match self.next().expect("the server answers") {
+            match self.next().expect("the server responds") {
                 found if found == wanted => return,
                 kind::ERROR | kind::SEND_ERROR | kind::CLOSE_PRODUCER | kind::CLOSE_CONSUMER => {
-                    panic!("the server refused: {}", String::from_utf8_lossy(&self.frame))
+                    panic!("the server returned an error: {}", String::from_utf8_lossy(&self.frame))
                 }
                 _ => {}
             }
         }
     }
 
-    /// The position of the message that was just read.
+    /// Returns the ID of the message that was just read.
     fn position(&self) -> Fields {
         let length = self.frame[..4].iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
-        let command = Message::read(&self.frame[4..4 + length]).expect("a command");
-        let id = command.message(kind::MESSAGE).and_then(|message| message.message(2)).expect("a position");
+        let command = Message::read(&self.frame[4..4 + length]).expect("the frame contains a command");
+        let id = command.message(kind::MESSAGE).and_then(|message| message.message(2)).expect("the message has an ID");
         Fields::new().int(1, id.int(1).unwrap_or(0)).int(2, id.int(2).unwrap_or(0))
     }
 }
 
-/// A connection that has asked who serves the topic, as any client does first.
+/// Opens a connection and looks up the topic, as every client does first.
 ///
 /// # Panics
-/// When nobody does.
+/// Panics if the lookup does not succeed in time.
 #[must_use]
 pub fn open(address: SocketAddr, topic: &str) -> Connection {
     let mut connection = Connection::open(address);
@@ -86,10 +86,10 @@ pub fn open(address: SocketAddr, topic: &str) -> Connection {
     connection
 }
 
-/// Publishes; how long until the last entry is acknowledged.
+/// Publishes the entries and returns the time until the last receipt.
 ///
 /// # Panics
-/// When one is refused.
+/// Panics if the server rejects an entry.
 #[must_use]
 pub fn publish(address: SocketAddr, topic: &str, entries: Entries<'_>) -> Duration {
     let mut connection = open(address, topic);
@@ -105,30 +105,30 @@ pub fn publish(address: SocketAddr, topic: &str, entries: Entries<'_>) -> Durati
             for (sequence, entry) in (0..entries.count).zip(entries.given.iter().cycle()) {
                 let full = pending.try_send(()).is_err();
                 if full || buffer.len() > WRITE {
-                    to.write_all(&buffer).expect("the server reads");
+                    to.write_all(&buffer).expect("the write succeeds");
                     buffer.clear();
                 }
                 if full {
-                    pending.send(()).expect("receipts are waited for");
+                    pending.send(()).expect("the receipt reader is running");
                 }
                 let body = Fields::new().int(1, 1).int(2, sequence).int(3, entries.messages);
                 buffer.extend_from_slice(&frame_with(kind::SEND, body, entry));
             }
-            to.write_all(&buffer).expect("the server reads");
+            to.write_all(&buffer).expect("the write succeeds");
         });
         for _ in 0..entries.count {
             frames.until(kind::SEND_RECEIPT);
-            done.recv().expect("what is acknowledged was sent");
+            done.recv().expect("every receipt matches a sent entry");
         }
     });
     begun.elapsed()
 }
 
-/// Consumes a topic from its first message on, by a subscription of that name; how long until so many entries have
-/// come, each of so many messages.
+/// Consumes a topic from the earliest position and returns the time to receive `count` entries of `messages`
+/// messages each.
 ///
 /// # Panics
-/// When the server refuses.
+/// Panics if the server returns an error.
 #[must_use]
 pub fn consume(address: SocketAddr, topic: &str, subscription: &str, count: u64, messages: u64) -> Duration {
     let mut connection = open(address, topic);
@@ -140,7 +140,7 @@ pub fn consume(address: SocketAddr, topic: &str, subscription: &str, count: u64,
     let permits = PERMITS.max(2 * messages);
     let mut ask = |permits: u64| {
         let flow = crate::pulsar::frame(kind::FLOW, Fields::new().int(1, 1).int(2, permits));
-        to.write_all(&flow).expect("the server reads");
+        to.write_all(&flow).expect("the write succeeds");
     };
     ask(permits);
     let mut used = 0;
@@ -150,13 +150,13 @@ pub fn consume(address: SocketAddr, topic: &str, subscription: &str, count: u64,
         if used * 2 >= permits || n == count {
             ask(std::mem::take(&mut used));
             let all = Fields::new().int(1, 1).int(2, 1).bytes(3, frames.position().done());
-            frames.from.get_ref().write_all(&crate::pulsar::frame(kind::ACK, all)).expect("the server reads");
+            frames.from.get_ref().write_all(&crate::pulsar::frame(kind::ACK, all)).expect("the write succeeds");
         }
     }
     begun.elapsed()
 }
 
-/// The two ends of a topic, at which messages come and go one by one.
+/// A producer and a consumer on one topic that measure the latency of individual messages.
 pub struct Ends {
     producer: Connection,
     consumer: Connection,
@@ -164,10 +164,10 @@ pub struct Ends {
 }
 
 impl Ends {
-    /// A producer and a consumer of their own connections.
+    /// Creates the producer and the consumer on separate connections.
     ///
     /// # Panics
-    /// When the server refuses.
+    /// Panics if the server returns an error.
     #[must_use]
     pub fn new(address: SocketAddr, topic: &str) -> Self {
         let mut producer = open(address, topic);
@@ -178,23 +178,24 @@ impl Ends {
         Self { producer, consumer, sequence: 0 }
     }
 
-    /// Publishes a message with these properties after every `pause`, for so long; how long each took to the consumer.
+    /// Publishes one message with these properties per `interval` for `duration`. Returns each message's
+    /// publish-to-delivery latency.
     ///
     /// # Panics
-    /// When one does not come.
+    /// Panics if a message does not arrive.
     pub fn times(&mut self, time: Duration, pause: Duration, properties: &[(&str, &str)]) -> Vec<Duration> {
         let base = Instant::now();
-        let count = u64::try_from(time.as_micros() / pause.as_micros()).expect("a round is short");
+        let count = u64::try_from(time.as_micros() / pause.as_micros()).expect("the message count fits in u64");
         let first = self.sequence;
         self.sequence += count;
         let Self { producer, consumer, .. } = self;
         thread::scope(|scope| {
             scope.spawn(move || {
                 for n in first..first + count {
-                    let due = pause * u32::try_from(n - first).expect("a round is short");
+                    let due = pause * u32::try_from(n - first).expect("the message count fits in u32");
                     thread::park_timeout(due.saturating_sub(base.elapsed()));
-                    let sent = u64::try_from(base.elapsed().as_nanos()).expect("a round is short");
-                    // As long as the messages of other rows.
+                    let sent = u64::try_from(base.elapsed().as_nanos()).expect("the elapsed time fits in u64");
+                    // 100 bytes, as in the other benchmark scenarios.
                     let payload = [vec![b'x'; 92], sent.to_be_bytes().to_vec()].concat();
                     let message = entry("p", n, properties, &payload);
                     producer.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, n), &message));
@@ -208,12 +209,12 @@ impl Ends {
     }
 }
 
-/// Takes the next message and acknowledges it; how long it took.
+/// Receives and acknowledges the next message and returns its latency.
 fn delivery(consumer: &mut Connection, base: Instant, n: u64) -> Duration {
     let received = consumer.read_kind(kind::MESSAGE);
     let now = base.elapsed();
-    let (_, sent) = received.entry.split_last_chunk().expect("eight bytes of payload");
-    let id = received.body.message(2).expect("a message has a position");
+    let (_, sent) = received.entry.split_last_chunk().expect("the payload ends with a timestamp");
+    let id = received.body.message(2).expect("the message has an ID");
     let id = Fields::new().int(1, id.int(1).unwrap_or(0)).int(2, id.int(2).unwrap_or(0)).done();
     consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
     if n % (PERMITS / 2) == PERMITS / 2 - 1 {
@@ -222,22 +223,22 @@ fn delivery(consumer: &mut Connection, base: Instant, n: u64) -> Duration {
     now.saturating_sub(Duration::from_nanos(u64::from_be_bytes(*sent)))
 }
 
-/// The value below which such a share of them lies, in microseconds. Sorts them.
+/// Sorts `times` and returns the given quantile in microseconds.
 ///
 /// # Panics
-/// When there are none.
+/// Panics if `times` is empty.
 pub fn percentile(times: &mut [Duration], share: f64) -> f64 {
     times.sort();
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "an index, rounded down")]
-    #[expect(clippy::cast_precision_loss, reason = "a round is short")]
+    #[expect(clippy::cast_precision_loss, reason = "sample counts are small")]
     let at = ((times.len() - 1) as f64 * share) as usize;
     times[at].as_secs_f64() * 1e6
 }
 
-/// The one in the middle.
+/// Returns the median.
 ///
 /// # Panics
-/// When there are none.
+/// Panics if there are no values.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);

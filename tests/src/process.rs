@@ -1,28 +1,29 @@
-//! What Linux says of a running process; each panics elsewhere, and for one that has ended.
+//! Process statistics from Linux's `/proc`. The functions panic on other systems and for processes that have
+//! exited.
 
 use std::fs;
 
-/// Seconds of processor time that it has taken, in hundredths.
+/// Returns the CPU time of the process in seconds, with a resolution of 10 ms.
 #[must_use]
 pub fn cpu(pid: u32) -> f64 {
     // utime and stime.
     stat(pid, 13) + stat(pid, 14)
 }
 
-/// Seconds since it was begun.
+/// Returns the seconds since the process started.
 #[must_use]
 pub fn age(pid: u32) -> f64 {
     uptime() - stat(pid, 21)
 }
 
 fn uptime() -> f64 {
-    let uptime = fs::read_to_string("/proc/uptime").expect("a Linux machine");
+    let uptime = fs::read_to_string("/proc/uptime").expect("/proc/uptime is readable (Linux only)");
     uptime.split(' ').next().and_then(|uptime| uptime.parse().ok()).expect("a number")
 }
 
 fn stat(pid: u32, field: usize) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-    // The second field is a name, which may hold spaces.
-    let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process is running");
+    // The second field is the command name, which may contain spaces.
+    let (_, fields) = stat.rsplit_once(") ").expect("the command name is in parentheses");
     fields.split(' ').nth(field - 2).and_then(|ticks| ticks.parse::<f64>().ok()).expect("a number") / 100.0
 }

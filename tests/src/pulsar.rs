@@ -1,14 +1,14 @@
-//! The Pulsar binary protocol by hand: frames, the few commands that tests send, and any answer as numbered
-//! fields. Shares nothing with weir's own encoder, so that both cannot be wrong in the same way.
+//! Minimal Pulsar binary protocol client: framing, the few commands that tests send, and responses as
+//! numbered protobuf fields. It shares no code with weir's encoder, so the two cannot share a bug.
 //!
-//! Source: Pulsar's `PulsarApi.proto` and the framing of its binary protocol page.
+//! Source: Pulsar's `PulsarApi.proto` and the framing section of its binary protocol page.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use crate::wait::PATIENCE;
 
-/// Command types, which are their field numbers in `BaseCommand` too.
+/// Command types, which are also their field numbers in `BaseCommand`.
 pub mod kind {
     /// CONNECT.
     pub const CONNECT: u64 = 2;
@@ -70,7 +70,7 @@ pub mod kind {
     pub const WATCH_TOPIC_LIST_SUCCESS: u64 = 65;
 }
 
-/// `ServerError` values that tests name.
+/// `ServerError` codes that tests use.
 pub mod error {
     /// MetadataError.
     pub const METADATA: u64 = 1;
@@ -88,15 +88,15 @@ pub mod error {
     pub const NOT_ALLOWED: u64 = 22;
 }
 
-/// The largest answer that a test takes.
+/// Maximum size of a received frame.
 const MAX_FRAME: usize = 16 << 20;
 
-/// A protobuf message being written.
+/// Protobuf message builder.
 #[derive(Clone, Debug, Default)]
 pub struct Fields(Vec<u8>);
 
 impl Fields {
-    /// With nothing in it.
+    /// Creates an empty message.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -110,7 +110,7 @@ impl Fields {
         self
     }
 
-    /// Adds a string, bytes, or a message that is written already.
+    /// Adds a string, bytes, or an encoded message.
     #[must_use]
     pub fn bytes(mut self, field: u64, value: impl AsRef<[u8]>) -> Self {
         varint(&mut self.0, field << 3 | 2);
@@ -119,14 +119,14 @@ impl Fields {
         self
     }
 
-    /// Adds what was written elsewhere.
+    /// Appends the fields of another builder.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// What was written.
+    /// Returns the encoded message.
     #[must_use]
     pub fn done(self) -> Vec<u8> {
         self.0
@@ -141,7 +141,7 @@ fn varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value.to_le_bytes()[0]);
 }
 
-/// A protobuf message that was read: each field's number and value, in order.
+/// A decoded protobuf message: field numbers and values in wire order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message(pub Vec<(u64, Field)>);
 
@@ -150,12 +150,12 @@ pub struct Message(pub Vec<(u64, Field)>);
 pub enum Field {
     /// An integer, enum or bool.
     Int(u64),
-    /// Text, bytes, or a message in it.
+    /// A string, bytes, or an embedded message.
     Bytes(Vec<u8>),
 }
 
 impl Message {
-    /// Reads one; `None` if the bytes are none.
+    /// Decodes a message. Returns `None` if the bytes are not valid protobuf.
     #[must_use]
     pub fn read(mut bytes: &[u8]) -> Option<Self> {
         let mut fields = Vec::new();
@@ -176,7 +176,7 @@ impl Message {
         Some(Self(fields))
     }
 
-    /// The last integer of that number.
+    /// Returns the last integer value of a field.
     #[must_use]
     pub fn int(&self, field: u64) -> Option<u64> {
         self.0.iter().rev().find_map(|(number, value)| match value {
@@ -185,7 +185,7 @@ impl Message {
         })
     }
 
-    /// All texts of that number.
+    /// Returns all string values of a field.
     #[must_use]
     pub fn texts(&self, field: u64) -> Vec<String> {
         let texts = self.0.iter().filter_map(|(number, value)| match value {
@@ -195,13 +195,13 @@ impl Message {
         texts.collect()
     }
 
-    /// The text of that number; empty if there is none.
+    /// Returns the last string value of a field, or an empty string.
     #[must_use]
     pub fn text(&self, field: u64) -> String {
         self.texts(field).pop().unwrap_or_default()
     }
 
-    /// The message of that number.
+    /// Returns the last embedded message of a field.
     #[must_use]
     pub fn message(&self, field: u64) -> Option<Self> {
         self.0.iter().rev().find_map(|(number, value)| match value {
@@ -223,31 +223,31 @@ fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// A command that was received.
+/// A received command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// Its type.
+    /// Command type.
     pub kind: u64,
-    /// Its own message.
+    /// Command body.
     pub body: Message,
-    /// What follows it in the frame: an entry, from its checksum's magic on.
+    /// The rest of the frame: an entry, starting at the checksum magic.
     pub entry: Vec<u8>,
 }
 
-/// The bytes of a frame with a command.
+/// Encodes a frame with a command.
 #[must_use]
 pub fn frame(kind: u64, body: Fields) -> Vec<u8> {
     frame_with(kind, body, &[])
 }
 
-/// The bytes of a frame with a command and an entry behind it.
+/// Encodes a frame with a command followed by an entry.
 ///
 /// # Panics
-/// When it is larger than the protocol can say.
+/// Panics if the size does not fit in the length field.
 #[must_use]
 pub fn frame_with(kind: u64, body: Fields, entry: &[u8]) -> Vec<u8> {
     let command = Fields::new().int(1, kind).bytes(kind, body.done()).done();
-    let size = |bytes: usize| u32::try_from(bytes).expect("a test's frame is small").to_be_bytes();
+    let size = |bytes: usize| u32::try_from(bytes).expect("the frame size fits in u32").to_be_bytes();
     let mut frame = Vec::new();
     frame.extend_from_slice(&size(4 + command.len() + entry.len()));
     frame.extend_from_slice(&size(command.len()));
@@ -256,31 +256,32 @@ pub fn frame_with(kind: u64, body: Fields, entry: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// An entry of one message: checksum, metadata, payload.
+/// Encodes a single-message entry: checksum, metadata and payload.
 ///
 /// # Panics
-/// When it is larger than the protocol can say.
+/// Panics if the size does not fit in the length field.
 #[must_use]
 pub fn entry(producer: &str, sequence: u64, properties: &[(&str, &str)], payload: &[u8]) -> Vec<u8> {
     entry_of(properties_of(producer, sequence, properties), payload)
 }
 
-/// Properties of a message, as a test writes them.
+/// Message properties as key-value pairs.
 pub type Properties<'a> = &'a [(&'a str, &'a str)];
 
-/// An entry of several messages, each with its properties and payload.
+/// Encodes a batch entry from the properties and payload of each message.
 ///
 /// # Panics
-/// When it is larger than the protocol can say.
+/// Panics if a size does not fit in its length field.
 #[must_use]
 pub fn batch_entry(producer: &str, sequence: u64, messages: &[(Properties<'_>, &[u8])]) -> Vec<u8> {
     batch_entry_with(producer, sequence, &[], messages)
 }
 
-/// The same with properties of the batch as a whole, which are all that Pulsar's own filters see of it.
+/// Encodes a batch entry with entry-level properties, which are the only ones that Pulsar's entry filters
+/// see.
 ///
 /// # Panics
-/// When it is larger than the protocol can say.
+/// Panics if a size does not fit in its length field.
 #[must_use]
 pub fn batch_entry_with(
     producer: &str,
@@ -288,7 +289,7 @@ pub fn batch_entry_with(
     own: Properties<'_>,
     messages: &[(Properties<'_>, &[u8])],
 ) -> Vec<u8> {
-    let size = |n: usize| u32::try_from(n).expect("a test's messages are small");
+    let size = |n: usize| u32::try_from(n).expect("the size fits in u32");
     let mut all = Vec::new();
     for (properties, payload) in messages {
         let mut metadata = Fields::new();
@@ -303,10 +304,10 @@ pub fn batch_entry_with(
     entry_of(properties_of(producer, sequence, own).int(11, size(messages.len()).into()), &all)
 }
 
-/// An entry of one message that its producer has encrypted, as far as anybody without the key can see.
+/// Encodes a single-message entry whose metadata marks it as encrypted.
 ///
 /// # Panics
-/// When it is larger than the protocol can say.
+/// Panics if the size does not fit in the length field.
 #[must_use]
 pub fn sealed_entry(producer: &str, sequence: u64, payload: &[u8]) -> Vec<u8> {
     let key = Fields::new().bytes(1, "key-1").bytes(2, [1, 2, 3]);
@@ -321,16 +322,16 @@ fn properties_of(producer: &str, sequence: u64, properties: &[(&str, &str)]) -> 
     metadata
 }
 
-/// An entry with these metadata.
+/// Encodes an entry with the given metadata.
 ///
 /// # Panics
-/// When it is larger than the protocol can say.
+/// Panics if the size does not fit in the length field.
 #[must_use]
 pub fn entry_of(metadata: Fields, payload: &[u8]) -> Vec<u8> {
     let metadata = metadata.done();
     let mut checked = Vec::new();
     checked
-        .extend_from_slice(&u32::try_from(metadata.len()).expect("a test's metadata is small").to_be_bytes());
+        .extend_from_slice(&u32::try_from(metadata.len()).expect("the metadata size fits in u32").to_be_bytes());
     checked.extend_from_slice(&metadata);
     checked.extend_from_slice(payload);
     let mut entry = vec![0x0e, 0x01];
@@ -339,7 +340,7 @@ pub fn entry_of(metadata: Fields, payload: &[u8]) -> Vec<u8> {
     entry
 }
 
-/// CONNECT as the stock clients send it.
+/// Encodes CONNECT as the stock clients send it.
 #[must_use]
 pub fn connect() -> Vec<u8> {
     frame(kind::CONNECT, Fields::new().bytes(1, "weir-tests").int(4, 21).bytes(5, "none"))
@@ -351,24 +352,24 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects, and says nothing yet.
+    /// Connects without a handshake.
     ///
     /// # Panics
-    /// When it cannot connect.
+    /// Panics if the connection fails.
     #[track_caller]
     #[must_use]
     pub fn raw(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).expect("the Pulsar port takes connections");
+        let stream = TcpStream::connect(address).expect("the Pulsar port accepts connections");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
         stream.set_write_timeout(Some(PATIENCE)).expect("a timeout can be set");
-        stream.set_nodelay(true).expect("small writes go out at once");
+        stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         Self { stream }
     }
 
-    /// Connects and shakes hands.
+    /// Connects and performs the handshake.
     ///
     /// # Panics
-    /// When it is not welcome.
+    /// Panics if the handshake fails.
     #[track_caller]
     #[must_use]
     pub fn open(address: SocketAddr) -> Self {
@@ -379,17 +380,18 @@ impl Connection {
         connection
     }
 
-    /// Its two directions, for those who use both at once.
+    /// Splits the connection into a writer and a reader for concurrent use.
     ///
     /// # Panics
-    /// When the system has no handle left.
+    /// Panics if the socket cannot be cloned.
     #[must_use]
     pub fn split(self) -> (TcpStream, BufReader<TcpStream>) {
-        let reads = self.stream.try_clone().expect("a second handle");
+        let reads = self.stream.try_clone().expect("the socket is cloned");
         (self.stream, BufReader::with_capacity(256 * 1024, reads))
     }
 
-    /// Writes bytes as they are. A peer that has closed already is no failure: what it answers is.
+    /// Writes raw bytes. Write errors are ignored, because the server may have closed the connection; tests
+    /// check its response instead.
     pub fn write(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
@@ -399,23 +401,23 @@ impl Connection {
         self.write(&frame(kind, body));
     }
 
-    /// The next command; PINGs are answered on the way.
+    /// Returns the next command, answering any PINGs before it.
     ///
     /// # Panics
-    /// When the connection ends instead.
+    /// Panics if the connection closes or times out.
     #[track_caller]
     pub fn read(&mut self) -> Received {
         match self.receive() {
             Ok(Some(received)) => received,
             Ok(None) => panic!("the connection was closed"),
-            Err(error) => panic!("no answer: {error}"),
+            Err(error) => panic!("no response: {error}"),
         }
     }
 
-    /// The next command of that type; others are passed over.
+    /// Returns the next command of the given type, skipping others.
     ///
     /// # Panics
-    /// When the connection ends first.
+    /// Panics if the connection closes first.
     #[track_caller]
     pub fn read_kind(&mut self, kind: u64) -> Received {
         loop {
@@ -426,16 +428,16 @@ impl Connection {
         }
     }
 
-    /// The next command; `None` once the peer has closed.
+    /// Returns the next command, or `None` once the server has closed the connection.
     ///
     /// # Errors
-    /// When nothing comes in time.
+    /// Fails on a timeout or an invalid frame.
     pub fn receive(&mut self) -> io::Result<Option<Received>> {
         loop {
             let Some(size) = self.number()? else { return Ok(None) };
             let broken = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
             if !(4..=MAX_FRAME).contains(&size) {
-                return Err(broken(format!("a frame of {size} bytes")));
+                return Err(broken(format!("invalid frame size {size}")));
             }
             let mut frame = vec![0; size];
             self.stream.read_exact(&mut frame)?;
@@ -460,7 +462,7 @@ impl Connection {
             match self.stream.read(&mut bytes[filled..]) {
                 Ok(0) => return Ok(None),
                 Ok(read) => filled += read,
-                // How a system says that the peer closed with bytes unread.
+                // The OS reports a reset if the peer closes with unread data.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(None),
                 Err(error) => return Err(error),
             }
@@ -468,10 +470,10 @@ impl Connection {
         Ok(usize::try_from(u32::from_be_bytes(bytes)).ok())
     }
 
-    /// Waits until the peer closes; returns the commands that it sent before.
+    /// Waits until the server closes the connection and returns the commands received until then.
     ///
     /// # Panics
-    /// When it does not close in time.
+    /// Panics on a timeout.
     #[track_caller]
     pub fn until_closed(&mut self) -> Vec<Received> {
         let mut received = Vec::new();
@@ -484,36 +486,36 @@ impl Connection {
         }
     }
 
-    /// What ends the connection while another thread reads from it.
+    /// Returns a function that shuts down the connection while another thread reads from it.
     ///
     /// # Panics
-    /// When the system has no handle left.
+    /// Panics if the socket cannot be cloned.
     pub fn hang_up(&self) -> impl FnOnce() + use<> {
-        let stream = self.stream.try_clone().expect("a second handle");
-        // A peer that has closed already is no failure.
+        let stream = self.stream.try_clone().expect("the socket is cloned");
+        // The server may have closed the connection already.
         move || drop(stream.shutdown(std::net::Shutdown::Both))
     }
 
-    /// Ends our side of the connection; what the peer still says can be read.
+    /// Shuts down the write side. Responses can still be read.
     pub fn shut(&self) {
-        // A peer that has closed already is no failure.
+        // The server may have closed the connection already.
         let _ = self.stream.shutdown(std::net::Shutdown::Write);
     }
 
-    /// Makes a producer; the answer may be an error.
+    /// Creates a producer and returns the response, which may be an error.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     pub fn producer(&mut self, topic: &str, producer: u64, request: u64) -> Received {
         self.send(kind::PRODUCER, Fields::new().bytes(1, topic).int(2, producer).int(3, request));
         self.read()
     }
 
-    /// Subscribes, exclusively, from the earliest; the answer may be an error.
+    /// Subscribes exclusively from the earliest position and returns the response, which may be an error.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     pub fn subscribe(&mut self, topic: &str, subscription: &str, consumer: u64, request: u64) -> Received {
         let body = Fields::new().bytes(1, topic).bytes(2, subscription).int(3, 0).int(4, consumer);
@@ -521,10 +523,10 @@ impl Connection {
         self.read()
     }
 
-    /// Publishes an entry of one message; the answer may be an error.
+    /// Publishes a single-message entry and returns the response, which may be an error.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     pub fn publish(&mut self, producer: u64, sequence: u64, entry: &[u8]) -> Received {
         self.write(&frame_with(kind::SEND, Fields::new().int(1, producer).int(2, sequence), entry));

@@ -1,4 +1,4 @@
-//! The stock Python client, in scripts of `tests/python`, talked to by lines.
+//! Line-based driver scripts in `tests/python` for the stock Python client.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -19,17 +19,18 @@ pub struct Script {
     lines: Receiver<String>,
 }
 
-/// The interpreter that has the stock client; `None`, said loudly, if it is missing and may be.
+/// Returns the interpreter with the stock client installed. Returns `None`, with a warning, if it is missing
+/// and skipping is allowed.
 #[must_use]
 pub fn interpreter() -> Option<PathBuf> {
     let path = crate::target().join("python/bin/python");
     crate::is_there(&path, "python").then_some(path)
 }
 
-/// Starts a script of `tests/python` with its arguments. `None` without an interpreter.
+/// Starts a script from `tests/python`. Returns `None` if there is no interpreter.
 ///
 /// # Panics
-/// When it cannot be started.
+/// Panics if it fails to start.
 #[must_use]
 pub fn start(script: &str, arguments: &[&str]) -> Option<Script> {
     let mut command = Command::new(interpreter()?);
@@ -38,18 +39,18 @@ pub fn start(script: &str, arguments: &[&str]) -> Option<Script> {
 }
 
 impl Script {
-    /// Starts what is to be talked to by lines.
+    /// Spawns a process that communicates in lines on stdin and stdout.
     pub(crate) fn spawn(name: &str, mut command: Command) -> Self {
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .unwrap_or_else(|error| panic!("{name} does not start: {error}"));
-        let output = BufReader::new(child.stdout.take().expect("was piped"));
+            .unwrap_or_else(|error| panic!("failed to start {name}: {error}"));
+        let output = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (sender, lines) = unbounded();
         thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                // A test may have seen enough.
+                // The test may have dropped the receiver.
                 let _ = sender.send(line);
             }
         });
@@ -57,15 +58,15 @@ impl Script {
         Self { name: name.to_owned(), child, input, lines }
     }
 
-    /// Ends its input.
+    /// Closes the script's stdin.
     pub fn end_input(&mut self) {
         self.input = None;
     }
 
-    /// The next line that it prints; `None` once it has ended its output.
+    /// Returns the next output line, or `None` at the end of the output.
     ///
     /// # Panics
-    /// When nothing comes in time.
+    /// Panics on a timeout.
     #[track_caller]
     pub fn line(&self) -> Option<String> {
         match self.lines.recv_timeout(PATIENCE) {
@@ -75,26 +76,26 @@ impl Script {
         }
     }
 
-    /// The next line, if one comes within this time.
+    /// Returns the next line if it arrives within `timeout`.
     #[must_use]
     pub fn line_within(&self, time: Duration) -> Option<String> {
         self.lines.recv_timeout(time).ok()
     }
 
-    /// The next line, as JSON.
+    /// Returns the next line as JSON.
     ///
     /// # Panics
-    /// When there is none, or it is something else.
+    /// Panics if there is no line or it is not JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
-        let line = self.line().unwrap_or_else(|| panic!("{} ended", self.name));
+        let line = self.line().unwrap_or_else(|| panic!("{} exited", self.name));
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{} printed {line:?}: {error}", self.name))
     }
 
-    /// The lines that it has printed so far and nobody has read, as JSON.
+    /// Returns the unread lines printed so far as JSON, without waiting.
     ///
     /// # Panics
-    /// When one is something else.
+    /// Panics if a line is not JSON.
     #[track_caller]
     #[must_use]
     pub fn so_far(&self) -> Vec<Value> {
@@ -105,10 +106,10 @@ impl Script {
         self.lines.try_iter().map(value).collect()
     }
 
-    /// All lines up to its end, as JSON.
+    /// Closes stdin and returns all remaining lines as JSON.
     ///
     /// # Panics
-    /// When it fails.
+    /// Panics if the script fails.
     #[track_caller]
     pub fn rest(mut self) -> Vec<Value> {
         self.input = None;
@@ -117,25 +118,25 @@ impl Script {
             let value = serde_json::from_str(&line);
             values.push(value.unwrap_or_else(|error| panic!("{} printed {line:?}: {error}", self.name)));
         }
-        let status = self.child.wait().expect("the script ended");
+        let status = self.child.wait().expect("the script exits");
         assert!(status.success(), "{} failed: {status}", self.name);
         values
     }
 
-    /// Sends it a line.
+    /// Sends a line to the script.
     ///
     /// # Panics
-    /// When it has ended.
+    /// Panics if the script has exited.
     #[track_caller]
     pub fn send(&mut self, line: &str) {
-        let input = self.input.as_mut().expect("its input is open");
-        writeln!(input, "{line}").unwrap_or_else(|error| panic!("{} takes no line: {error}", self.name));
+        let input = self.input.as_mut().expect("stdin is open");
+        writeln!(input, "{line}").unwrap_or_else(|error| panic!("failed to write to {}: {error}", self.name));
     }
 }
 
 impl Drop for Script {
     fn drop(&mut self) {
-        // Ended or not, nothing of it stays.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

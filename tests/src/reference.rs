@@ -1,19 +1,22 @@
-//! A real Pulsar broker as the reference: questions, what it answered, and what weir answers where that is
-//! something else, with the reason.
+//! Recorded responses of a real Pulsar broker, used as the reference for weir.
 //!
-//! They lie in one file for people and tests (`tests/pulsar/broker/answers.txt`):
+//! `tests/pulsar/broker/answers.txt` lists each request with Pulsar's response. Where weir's response
+//! differs, it also lists that response and the reason:
 //!
 //! ```text
 //! > LIST persistent public/default pattern=persistent://public/default/tp$
 //! pulsar filtered 0c1b2a39 tp-partition-0 tp-partition-1
-//! weir   …    only where it answers something else
-//! why    …    and why
+//! weir   …    only if weir's response differs
+//! why    …    the reason for the difference
 //! ```
 //!
-//! A question is a call to the admin address (`GET /admin/v2/tenants`, `PUT` and `POST` with a body behind it), or a
-//! command of the binary protocol: `LIST mode namespace`, then `hash=` (`same`: that of the answer without one),
-//! properties with a dot before their names, and `pattern=` as the rest of the line; `PARTITIONS`, `LOOKUP`, `PRODUCE`, `SUBSCRIBE` and `JOIN` (which creates
-//! no topic) of the topic that is the rest of the line.
+//! A request is one of:
+//!
+//! - An admin call, such as `GET /admin/v2/tenants`. For `PUT` and `POST`, the body follows the path.
+//! - `LIST mode namespace`, optionally followed by `hash=` (`same` means the hash returned without one),
+//!   properties with a dot before their names, and `pattern=`, which takes the rest of the line.
+//! - `PARTITIONS`, `LOOKUP`, `PRODUCE`, `SUBSCRIBE` or `JOIN` (subscribe without creating the topic). The
+//!   rest of the line is the topic.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -23,49 +26,50 @@ use serde_json::Value;
 use crate::http;
 use crate::pulsar::{Connection, Fields, Received, kind};
 
-/// Set to the two addresses of a broker, `HOST:PORT HOST:PORT` (Pulsar's and admin), to record its answers.
+/// Environment variable for recording a broker's responses. Set it to the broker's Pulsar and admin
+/// addresses: `HOST:PORT HOST:PORT`.
 pub const BROKER: &str = "WEIR_TESTS_BROKER";
 
-/// Where a broker listens.
+/// The addresses of a broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
-    /// For Pulsar clients.
+    /// Binary protocol address.
     pub pulsar: SocketAddr,
-    /// For admin calls.
+    /// Admin API address.
     pub admin: SocketAddr,
 }
 
-/// The broker to record, if there is one.
+/// Returns the broker to record, if one is configured.
 ///
 /// # Panics
-/// When the variable is not two addresses.
+/// Panics if the variable does not hold two addresses.
 #[must_use]
 pub fn broker() -> Option<Place> {
     let text = std::env::var(BROKER).ok()?;
-    let (pulsar, admin) = text.split_once(' ').expect("two addresses");
+    let (pulsar, admin) = text.split_once(' ').expect("the variable holds two addresses");
     let address = |text: &str| text.parse().unwrap_or_else(|error| panic!("{text:?}: {error}"));
     Some(Place { pulsar: address(pulsar), admin: address(admin) })
 }
 
-/// A question with its answers.
+/// A request and its recorded responses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exchange {
-    /// Lines before it, as they are.
+    /// Comment and blank lines that precede the request, verbatim.
     pub before: String,
-    /// The question.
+    /// The request line.
     pub question: String,
-    /// What Pulsar answers.
+    /// Pulsar's response.
     pub pulsar: String,
-    /// What weir answers, where it is something else; empty else.
+    /// weir's response if it differs, otherwise empty.
     pub weir: String,
-    /// Why.
+    /// Reason for the difference.
     pub why: String,
 }
 
-/// Reads the file.
+/// Parses the reference file.
 ///
 /// # Panics
-/// When a line is of no known kind.
+/// Panics on an unrecognized line.
 #[must_use]
 pub fn read(text: &str) -> Vec<Exchange> {
     let (mut exchanges, mut before) = (Vec::<Exchange>::new(), String::new());
@@ -81,28 +85,28 @@ pub fn read(text: &str) -> Vec<Exchange> {
             ("pulsar", Some(last)) => last.pulsar = rest,
             ("weir", Some(last)) => last.weir = rest,
             ("why", Some(last)) => last.why = rest,
-            ("" | "#", _) => writeln!(before, "{line}").expect("a string grows"),
-            _ => panic!("neither a question nor an answer: {line:?}"),
+            ("" | "#", _) => writeln!(before, "{line}").expect("writing to a String cannot fail"),
+            _ => panic!("neither a request nor a response: {line:?}"),
         }
     }
     exchanges
 }
 
-/// The file of these.
+/// Formats exchanges as a reference file.
 #[must_use]
 pub fn write(exchanges: &[Exchange]) -> String {
     let mut text = String::new();
     for Exchange { before, question, pulsar, weir, why } in exchanges {
-        write!(text, "{before}> {question}\npulsar {pulsar}\n").expect("a string grows");
+        write!(text, "{before}> {question}\npulsar {pulsar}\n").expect("writing to a String cannot fail");
         if !weir.is_empty() {
-            write!(text, "weir   {weir}\nwhy    {why}\n").expect("a string grows");
+            write!(text, "weir   {weir}\nwhy    {why}\n").expect("writing to a String cannot fail");
         }
     }
     text
 }
 
-/// Whether two answers are the same to a client. Of errors it knows the code; the text is for people, and each
-/// broker has its own.
+/// Returns whether two responses are equivalent for a client. Errors are compared by code only, because the
+/// text is informational and differs between brokers.
 #[must_use]
 pub fn agree(one: &str, other: &str) -> bool {
     one == other || code(one).is_some_and(|code_of_one| Some(code_of_one) == code(other))
@@ -114,16 +118,16 @@ fn code(answer: &str) -> Option<&str> {
     is_error.then_some(word)
 }
 
-/// Asks a broker; its answer in one line.
+/// Sends a request to a broker and formats the response as one line.
 ///
 /// # Panics
-/// When it is not a question, or there is no answer.
+/// Panics if the request is invalid or there is no response.
 #[must_use]
 pub fn ask(place: Place, question: &str) -> String {
-    let (verb, rest) = question.split_once(' ').expect("a verb and more");
+    let (verb, rest) = question.split_once(' ').expect("the request has a verb and arguments");
     match verb {
         "GET" | "PUT" | "POST" | "DELETE" => call(place.admin, verb, rest),
-        // The hash of the answer that it gets without one.
+        // Use the hash that the same request returns without one.
         "LIST" if rest.contains(" hash=same") => {
             let first = list(place.pulsar, &rest.replace(" hash=same", ""));
             let hash = first.split(' ').find(|word| *word != "filtered").unwrap_or_default();
@@ -143,7 +147,7 @@ fn call(admin: SocketAddr, method: &str, rest: &str) -> String {
     let answer = http::call(admin, method, path, &[("Content-Type", kind)], body.as_bytes());
     let answer = answer.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
     let said = match serde_json::from_slice(&answer.body) {
-        // What follows the first line is the stack of a failure.
+        // The lines after the first are a stack trace.
         Ok(Value::Object(body)) if body.contains_key("reason") => {
             first_line(&text(&body["reason"])).to_owned()
         }
@@ -169,14 +173,14 @@ fn list(pulsar: SocketAddr, rest: &str) -> String {
     };
     let mut words = rest.split(' ');
     let modes = ["persistent", "non-persistent", "all"];
-    let mode = words.next().and_then(|word| modes.iter().position(|mode| *mode == word)).expect("a mode");
-    let namespace = words.next().expect("a name space");
+    let mode = words.next().and_then(|word| modes.iter().position(|mode| *mode == word)).expect("a valid listing mode");
+    let namespace = words.next().expect("a namespace");
     let mut body = Fields::new().int(1, 1).bytes(2, namespace).int(3, mode as u64);
     if let Some(pattern) = pattern {
         body = body.bytes(4, pattern);
     }
     for word in words {
-        let (name, value) = word.split_once('=').expect("a name and a value");
+        let (name, value) = word.split_once('=').expect("a name=value pair");
         body = match name.strip_prefix('.') {
             Some(name) => body.bytes(6, Fields::new().bytes(1, name).bytes(2, value).done()),
             None => body.bytes(5, value),
@@ -205,10 +209,10 @@ fn about_topic(pulsar: SocketAddr, verb: &str, topic: &str) -> String {
         "PRODUCE" => (kind::PRODUCER, Fields::new().bytes(1, topic).int(2, 1).int(3, 1)),
         "SUBSCRIBE" => (kind::SUBSCRIBE, subscribe()),
         "JOIN" => (kind::SUBSCRIBE, subscribe().int(15, 0)),
-        _ => panic!("not a question: {verb}"),
+        _ => panic!("unknown request verb: {verb}"),
     };
     let opened = |connection: &mut Connection, close| {
-        // Closed in order, so that the next question finds nobody here.
+        // Close explicitly so that the next request finds no producer or consumer attached.
         connection.send(close, Fields::new().int(1, 1).int(2, 2));
         let _ = connection.read_kind(kind::SUCCESS);
         "ok".to_owned()
@@ -225,7 +229,7 @@ fn about_topic(pulsar: SocketAddr, verb: &str, topic: &str) -> String {
     })
 }
 
-/// Names in one line, sorted; those of topics, which are all of one name space, without what they share.
+/// Formats names as one sorted line. All topics belong to one namespace, so their common prefix is removed.
 fn names(all: &[String]) -> String {
     let mut names: Vec<String> = all
         .iter()
@@ -238,7 +242,7 @@ fn names(all: &[String]) -> String {
     names.join(" ")
 }
 
-/// The answer to one command over a connection of its own.
+/// Sends one command on a new connection and formats the response.
 fn answer(
     pulsar: SocketAddr,
     kind: u64,
@@ -247,7 +251,7 @@ fn answer(
 ) -> String {
     let mut connection = Connection::open(pulsar);
     connection.send(kind, body);
-    match connection.receive().unwrap_or_else(|error| panic!("no answer: {error}")) {
+    match connection.receive().unwrap_or_else(|error| panic!("no response: {error}")) {
         None => "closes the connection".to_owned(),
         Some(received) if received.kind == kind::ERROR => {
             failure(received.body.int(2), &received.body.text(3))
@@ -256,7 +260,7 @@ fn answer(
     }
 }
 
-/// `ServerError`, by its numbers.
+/// `ServerError` names, indexed by code.
 const ERRORS: [&str; 26] = [
     "UnknownError",
     "MetadataError",

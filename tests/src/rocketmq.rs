@@ -1,4 +1,4 @@
-//! The RocketMQ protocol by hand, with headers in JSON, independent of weir's own encoder.
+//! Minimal RocketMQ remoting client with JSON headers, independent of weir's encoder.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -11,26 +11,26 @@ use crate::wait::PATIENCE;
 
 /// A connection to a name server or broker.
 pub struct Remoting {
-    /// What it says that it is: 4.9.8, if nothing else is set here.
+    /// Client version sent in requests. The default corresponds to 4.9.8.
     pub version: i64,
     socket: TcpStream,
     next: i64,
-    /// Responses that came before somebody asked for them, by their request.
+    /// Responses that were read but not yet claimed, by request ID.
     early: BTreeMap<i64, Response>,
-    /// Requests that the server sent.
+    /// Requests received from the server.
     pub told: Vec<Response>,
 }
 
-/// What a server sent.
+/// A frame received from the server.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// Whether it answers a request.
+    /// Whether the frame is a response rather than a server request.
     pub is_response: bool,
-    /// The code of the response, or of the server's own request.
+    /// Response code, or the request code of a server request.
     pub code: i64,
-    /// Which request it answers.
+    /// ID of the request that this responds to.
     pub opaque: i64,
-    /// What a person reads.
+    /// Human-readable remark.
     pub remark: String,
     /// The header's fields.
     pub fields: BTreeMap<String, String>,
@@ -39,20 +39,20 @@ pub struct Response {
 }
 
 impl Response {
-    /// A field, as a number.
+    /// Parses a header field as a number.
     ///
     /// # Panics
-    /// When there is none.
+    /// Panics if the field is missing or not a number.
     #[track_caller]
     #[must_use]
     pub fn number(&self, name: &str) -> i64 {
         self.fields[name].parse().unwrap_or_else(|error| panic!("{name} of {self:?}: {error}"))
     }
 
-    /// The body, as JSON.
+    /// Parses the body as JSON.
     ///
     /// # Panics
-    /// When it is none.
+    /// Panics if the body is not JSON.
     #[track_caller]
     #[must_use]
     pub fn json(&self) -> Value {
@@ -61,20 +61,20 @@ impl Response {
 }
 
 impl Remoting {
-    /// Connects.
+    /// Connects to a server.
     ///
     /// # Panics
-    /// When nobody listens.
+    /// Panics if the connection fails.
     #[track_caller]
     #[must_use]
     pub fn connect(address: SocketAddr) -> Self {
-        Self::try_connect(address).expect("somebody listens")
+        Self::try_connect(address).expect("the server is listening")
     }
 
-    /// Connects.
+    /// Connects to a server.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// Fails if nothing is listening at the address.
     pub fn try_connect(address: SocketAddr) -> std::io::Result<Self> {
         let socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(PATIENCE))?;
@@ -82,13 +82,13 @@ impl Remoting {
         Ok(Self { version: 401, socket, next: 1, early: BTreeMap::new(), told: Vec::new() })
     }
 
-    /// Sends bytes as they are.
+    /// Writes raw bytes.
     pub fn write(&mut self, bytes: &[u8]) {
-        // The server may have closed it already.
+        // The server may have closed the connection already.
         let _ = self.socket.write_all(bytes);
     }
 
-    /// Sends a request; gives back its number.
+    /// Sends a request and returns its ID (`opaque`).
     pub fn send(&mut self, code: i64, fields: &Value, body: &[u8]) -> i64 {
         let opaque = self.next;
         self.next += 1;
@@ -100,14 +100,14 @@ impl Remoting {
         opaque
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     #[track_caller]
     pub fn ask(&mut self, code: i64, fields: &Value, body: &[u8]) -> Response {
         let opaque = self.send(code, fields, body);
         self.answer(opaque)
     }
 
-    /// Waits for the answer to a request.
+    /// Waits for the response to a request.
     #[track_caller]
     pub fn answer(&mut self, opaque: i64) -> Response {
         loop {
@@ -118,15 +118,15 @@ impl Remoting {
         }
     }
 
-    /// Whether no answer to a request comes within this time.
+    /// Returns `true` if no response to the request arrives within `timeout`.
     #[must_use]
     pub fn is_silent(&mut self, opaque: i64, time: Duration) -> bool {
         if self.early.contains_key(&opaque) {
             return false;
         }
-        self.socket.set_read_timeout(Some(time)).expect("a socket has a timeout");
+        self.socket.set_read_timeout(Some(time)).expect("the timeout can be set");
         let silent = self.socket.peek(&mut [0]).is_err();
-        self.socket.set_read_timeout(Some(PATIENCE)).expect("a socket has a timeout");
+        self.socket.set_read_timeout(Some(PATIENCE)).expect("the timeout can be set");
         if !silent {
             self.read_one();
             return self.is_silent(opaque, time);
@@ -134,7 +134,7 @@ impl Remoting {
         true
     }
 
-    /// Whether the server closes the connection; what it sends before is passed over.
+    /// Returns whether the server closes the connection, discarding any data before that.
     #[must_use]
     pub fn is_closed(&mut self) -> bool {
         let mut rest = Vec::new();
@@ -147,10 +147,10 @@ impl Remoting {
     #[track_caller]
     fn read_one(&mut self) {
         let mut word = [0; 4];
-        self.socket.read_exact(&mut word).expect("a frame comes");
+        self.socket.read_exact(&mut word).expect("a frame arrives");
         let mut rest = vec![0; u32::from_be_bytes(word) as usize];
-        self.socket.read_exact(&mut rest).expect("the frame is whole");
-        assert_eq!(rest[0], 0, "JSON is answered in JSON");
+        self.socket.read_exact(&mut rest).expect("the frame is complete");
+        assert_eq!(rest[0], 0, "a JSON request should get a JSON response");
         let length = u32::from_be_bytes([0, rest[1], rest[2], rest[3]]) as usize;
         let header: Value = serde_json::from_slice(&rest[4..4 + length]).expect("the header is JSON");
         let fields = header["extFields"].as_object().cloned().unwrap_or_default();
@@ -161,7 +161,7 @@ impl Remoting {
             remark: header["remark"].as_str().unwrap_or_default().to_owned(),
             fields: fields
                 .into_iter()
-                .map(|(name, text)| (name, text.as_str().expect("fields are texts").to_owned()))
+                .map(|(name, text)| (name, text.as_str().expect("header fields are strings").to_owned()))
                 .collect(),
             body: rest[4 + length..].to_vec(),
         };
@@ -173,7 +173,7 @@ impl Remoting {
     }
 }
 
-/// The fields of a message that is sent (310): its tag, and a property `n` that is its body.
+/// Builds the header of a send request (310) with a tag and a property `n` equal to the body.
 #[must_use]
 pub fn sending(topic: &str, tag: &str, body: &str) -> Value {
     json!({
@@ -182,10 +182,10 @@ pub fn sending(topic: &str, tag: &str, body: &str) -> Value {
     })
 }
 
-/// An object with the members of `more` added or replaced.
+/// Adds the members of `overrides` to an object, replacing existing ones.
 ///
 /// # Panics
-/// When `more` is no object.
+/// Panics if `overrides` is not an object.
 #[must_use]
 pub fn with(mut fields: Value, more: &Value) -> Value {
     for (name, value) in more.as_object().expect("an object") {
@@ -194,7 +194,8 @@ pub fn with(mut fields: Value, more: &Value) -> Value {
     fields
 }
 
-/// The fields of a pull (11) of the group `G` that takes all messages of queue 0 and does not wait.
+/// Builds the header of a pull request (11) for group `G` that matches all messages of queue 0 and does not
+/// wait.
 #[must_use]
 pub fn pulling(topic: &str, offset: i64) -> Value {
     json!({
@@ -206,17 +207,17 @@ pub fn pulling(topic: &str, offset: i64) -> Value {
 /// The `sysFlag` of a message whose body is compressed with zstd.
 pub const ZSTD: i32 = 0x201;
 
-/// This many mebibytes of zeros, compressed with zstd: run-length blocks of 128 KiB.
+/// Returns the given number of mebibytes of zeros, compressed with zstd as run-length blocks of 128 KiB.
 #[must_use]
 pub fn zstd_zeros(mebibytes: usize) -> Vec<u8> {
     [&[0x28, 0xb5, 0x2f, 0xfd, 0, 0x58][..], &[2, 0, 0x10, 0].repeat(8 * mebibytes - 1), &[3, 0, 0x10, 0]]
         .concat()
 }
 
-/// The address of the broker of a topic, as a name server has it once it knows the topic.
+/// Waits until the name server has a route for the topic and returns its broker's address.
 ///
 /// # Panics
-/// When it does not know the topic in time.
+/// Panics on a timeout.
 #[must_use]
 pub fn broker_of(name_server: SocketAddr, topic: &str) -> SocketAddr {
     crate::wait::until("a route", || {
@@ -230,24 +231,24 @@ pub fn broker_of(name_server: SocketAddr, topic: &str) -> SocketAddr {
     })
 }
 
-/// The body of a batch (320): a message for each tag, which is its body, too.
+/// Encodes the body of a batch send (320) with one message per tag. Each message's body equals its tag.
 ///
 /// # Panics
-/// When one is too long.
+/// Panics if a tag is too long.
 #[must_use]
 pub fn batch(tags: &[&str]) -> Vec<u8> {
     tags.iter().flat_map(|tag| record(tag.as_bytes(), &format!("TAGS\u{1}{tag}\u{2}"))).collect()
 }
 
-/// A message of a batch.
+/// Encodes one message of a batch.
 ///
 /// # Panics
-/// When it is too long.
+/// Panics if it is too long.
 #[must_use]
 pub fn record(body: &[u8], properties: &str) -> Vec<u8> {
-    let length = |n: usize| u32::try_from(n).expect("it fits").to_be_bytes();
-    let short = u16::try_from(properties.len()).expect("it fits").to_be_bytes();
-    // Behind the whole length: magic, checksum and flag.
+    let length = |n: usize| u32::try_from(n).expect("the length fits in u32").to_be_bytes();
+    let short = u16::try_from(properties.len()).expect("the properties length fits in u16").to_be_bytes();
+    // The total length is followed by the magic, the checksum and the flag.
     let parts: [&[u8]; 6] = [
         &length(22 + body.len() + properties.len()),
         &[0; 12],
@@ -259,31 +260,31 @@ pub fn record(body: &[u8], properties: &str) -> Vec<u8> {
     parts.concat()
 }
 
-/// The bodies of a pull's messages, which are texts.
+/// Returns the message bodies of a pull response as text.
 ///
 /// # Panics
-/// When they are not messages.
+/// Panics if the response does not contain valid messages.
 #[must_use]
 pub fn bodies(response: &Response) -> Vec<String> {
     let mut rest = &response.body[..];
     let mut bodies = Vec::new();
     let u32_at = |bytes: &[u8], at: usize| {
-        u32::from_be_bytes(*bytes[at..].first_chunk().expect("a message is whole")) as usize
+        u32::from_be_bytes(*bytes[at..].first_chunk().expect("the message is complete")) as usize
     };
     while !rest.is_empty() {
         let (total, length) = (u32_at(rest, 0), u32_at(rest, 84));
-        bodies.push(String::from_utf8(rest[88..88 + length].to_vec()).expect("a text"));
+        bodies.push(String::from_utf8(rest[88..88 + length].to_vec()).expect("the body is UTF-8"));
         rest = &rest[total..];
     }
     bodies
 }
 
-/// A frame with a header in JSON.
+/// Encodes a frame with a JSON header.
 ///
 /// # Panics
-/// When it is larger than a frame can be.
+/// Panics if it exceeds the maximum frame size.
 #[must_use]
 pub fn frame(header: &[u8], body: &[u8]) -> Vec<u8> {
-    let length = |n: usize| u32::try_from(n).expect("it fits").to_be_bytes();
+    let length = |n: usize| u32::try_from(n).expect("the length fits in u32").to_be_bytes();
     [&length(4 + header.len() + body.len())[..], &length(header.len()), header, body].concat()
 }

@@ -1,4 +1,5 @@
-//! A real S3 server over a folder, which survives its restart; and a line to it that can be held and cut.
+//! A real S3 server backed by a directory that survives restarts, and a TCP proxy that can stall or cut
+//! connections to it.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -13,34 +14,35 @@ use std::time::Duration;
 use crate::wait;
 use crate::weir::Home;
 
-/// What signs requests; the secret must not be found anywhere.
+/// Access key ID for signing requests.
 pub const KEY: &str = "weir-tests";
-/// See [`KEY`].
+/// Secret for [`KEY`]. Tests check that weir never exposes it.
 pub const SECRET: &str = "a-secret-that-nobody-may-log";
-/// The bucket that is there.
+/// Bucket that is created at startup.
 pub const BUCKET: &str = "archive";
 
-/// A running server. Killed when dropped; its folder stays.
+/// A running server. Dropping it kills the process and leaves the directory in place.
 pub struct S3 {
     folder: PathBuf,
     child: Child,
-    /// Where it listens.
+    /// The server's address.
     pub address: SocketAddr,
 }
 
 impl S3 {
-    /// Starts one over a folder, with a bucket. `None`, said loudly, if the server is missing and may be.
+    /// Starts the server on a directory and creates the bucket. Returns `None`, with a warning, if the server
+    /// is missing and skipping is allowed.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start(folder: &Path) -> Option<Self> {
         let binary = crate::target().join("tools/bin/versitygw");
         if !crate::is_there(&binary, "s3") {
             return None;
         }
-        fs::create_dir_all(folder.join(BUCKET)).expect("a folder for the bucket");
-        // It takes no port 0. One that was free a moment ago mostly still is.
+        fs::create_dir_all(folder.join(BUCKET)).expect("the bucket directory is created");
+        // The server does not support port 0. A port that was just free is very likely still free.
         let address =
             TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
         let child = Command::new(binary)
@@ -52,37 +54,38 @@ impl S3 {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("the S3 server is started");
+            .expect("the S3 server starts");
         let s3 = Self { folder: folder.to_owned(), child, address };
         wait::until("the S3 server to listen", || TcpStream::connect(address).map(drop));
         Some(s3)
     }
 
-    /// Has it run only where nobody else would, for benchmarks: elsewhere it has a machine of its own.
+    /// Gives the server idle scheduling priority for benchmarks, since in production it would run on another
+    /// machine.
     ///
     /// # Panics
-    /// When the system does not let it.
+    /// Panics if the priority cannot be changed.
     pub fn stand_back(&self) {
         let id = self.child.id().to_string();
         let set = Command::new("chrt").args(["--idle", "--all-tasks", "--pid", "0", &id]).status();
-        assert!(set.is_ok_and(|status| status.success()), "`chrt` (util-linux) sets its policy");
+        assert!(set.is_ok_and(|status| status.success()), "`chrt` (util-linux) failed to set the scheduling policy");
     }
 
-    /// Kills it, and starts one over the same folder.
+    /// Kills the server and starts a new one on the same directory.
     ///
     /// # Panics
-    /// When that does not start.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn restart(mut self) -> Self {
         self.child.kill().expect("the S3 server is killed");
-        self.child.wait().expect("the S3 server ended");
-        Self::start(&self.folder).expect("it was there before")
+        self.child.wait().expect("the S3 server exits");
+        Self::start(&self.folder).expect("the server binary still exists")
     }
 
-    /// The names of all objects.
+    /// Returns the paths of all objects.
     ///
     /// # Panics
-    /// When its folder cannot be read.
+    /// Panics if the directory cannot be read.
     #[must_use]
     pub fn objects(&self) -> Vec<PathBuf> {
         files(&self.folder.join(BUCKET))
@@ -91,28 +94,28 @@ impl S3 {
 
 impl Drop for S3 {
     fn drop(&mut self) {
-        // Ended or not, nothing of it stays.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// All files below a folder; none if it is not there.
+/// Lists all files under a directory recursively. A missing directory gives an empty list.
 ///
 /// # Panics
-/// When it cannot be read.
+/// Panics if a directory cannot be read.
 #[must_use]
 pub fn files(folder: &Path) -> Vec<PathBuf> {
     let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
     while let Some(folder) = folders.pop() {
         let entries = match fs::read_dir(&folder) {
             Ok(entries) => entries,
-            // One that is empty may go while we look.
+            // An empty directory may be removed during the walk.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => panic!("{}: {error}", folder.display()),
         };
         for entry in entries {
-            let path = entry.expect("an entry of a folder").path();
+            let path = entry.expect("the directory entry is readable").path();
             if path.is_dir() { folders.push(path) } else { found.push(path) }
         }
     }
@@ -120,7 +123,7 @@ pub fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Has a weir offload to the server at this address.
+/// Configures weir to offload to the S3 server at this address.
 #[must_use]
 pub fn offload_to(home: Home, address: SocketAddr) -> Home {
     home.set(&format!("offload.to=s3://{BUCKET}/weir"))
@@ -133,22 +136,22 @@ const OPEN: u8 = 0;
 const HELD: u8 = 1;
 const CUT: u8 = 2;
 
-/// A line to a server. It ends with the process.
+/// TCP proxy for fault injection. It runs until the test process exits.
 pub struct Line {
-    /// Where it begins.
+    /// The address that the proxy listens on.
     pub address: SocketAddr,
     state: Arc<AtomicU8>,
 }
 
 impl Line {
-    /// Lays one.
+    /// Starts a proxy to `server`.
     ///
     /// # Panics
-    /// When there is no port for it.
+    /// Panics if no port can be bound.
     #[must_use]
     pub fn to(server: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("the listener has an address");
         let state = Arc::new(AtomicU8::new(OPEN));
         let own = state.clone();
         thread::spawn(move || {
@@ -164,26 +167,26 @@ impl Line {
         Self { address, state: own }
     }
 
-    /// Lets everything through.
+    /// Forwards all traffic.
     pub fn open(&self) {
         self.state.store(OPEN, Ordering::SeqCst);
     }
 
-    /// Lets nothing through, and tells nobody.
+    /// Stops forwarding without closing any connection.
     pub fn hold(&self) {
         self.state.store(HELD, Ordering::SeqCst);
     }
 
-    /// Ends every connection, now and later.
+    /// Closes all current and future connections.
     pub fn cut(&self) {
         self.state.store(CUT, Ordering::SeqCst);
     }
 }
 
-/// Carries bytes one way until either end, or the line, is closed.
+/// Forwards bytes in one direction until either side closes or the proxy is cut.
 fn carry(mut from: TcpStream, mut to: TcpStream, state: &AtomicU8) {
     let mut bytes = vec![0; 64 * 1024];
-    // Looks now and then whether the line was cut.
+    // The timeout lets the loop notice when the proxy is cut.
     let _ = from.set_read_timeout(Some(Duration::from_millis(20)));
     loop {
         match state.load(Ordering::SeqCst) {
@@ -208,7 +211,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, state: &AtomicU8) {
             Err(_) => break,
         }
     }
-    // Whoever is at the other end hears of it.
+    // Propagate the close to both peers.
     let _ = from.shutdown(Shutdown::Both);
     let _ = to.shutdown(Shutdown::Both);
 }

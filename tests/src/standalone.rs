@@ -1,4 +1,5 @@
-//! A real Pulsar standalone on loopback, with a lister that reads properties (PIP-452) and an entry filter of its own.
+//! A real Pulsar standalone on loopback, with a property-aware topic lister (PIP-452) and a custom entry
+//! filter.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -8,22 +9,25 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{is_there, target, workspace};
 
-/// A running one. Killed when dropped.
+/// A running Pulsar standalone. Killed when dropped.
 pub struct Standalone {
-    /// For Pulsar clients.
+    /// Binary protocol address.
     pub pulsar: SocketAddr,
-    /// For admin calls.
+    /// Admin API address.
     pub admin: SocketAddr,
-    /// Its process.
+    /// Process ID.
     pub pid: u32,
 }
 
 impl Standalone {
-    /// Starts one, and waits until it is ready: some ten seconds. There can be one at a time. `more` are settings
-    /// (`key=value`) and options of Java. `None`, said loudly, if its classes are missing and may be.
+    /// Starts Pulsar and waits until it is ready, which takes about ten seconds. Only one instance can run at
+    /// a time.
+    ///
+    /// `options` are broker settings (`key=value`) and JVM options. Returns `None`, with a warning, if Pulsar
+    /// is missing and skipping is allowed.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start(more: &[&str]) -> Option<Self> {
         let folder: PathBuf = target().join("pulsar/broker");
@@ -32,12 +36,12 @@ impl Standalone {
         }
         let start = workspace().join("tests/pulsar/broker/start");
         let started = Command::new(start).arg(&folder).args(more).stderr(Stdio::inherit()).output();
-        let started = started.expect("a shell");
+        let started = started.expect("the start script runs");
         assert!(started.status.success(), "Pulsar did not start");
         let said = String::from_utf8(started.stdout).expect("addresses");
         let (pulsar, admin) = said.trim().split_once(' ').expect("two addresses");
         let address = |text: &str| text.parse().expect("an address");
-        let pid = fs::read_to_string(folder.join("pid")).expect("it runs").trim().parse().expect("a number");
+        let pid = fs::read_to_string(folder.join("pid")).expect("the PID file exists").trim().parse().expect("a number");
         Some(Self { pulsar: address(pulsar), admin: address(admin), pid })
     }
 }
@@ -45,7 +49,7 @@ impl Standalone {
 impl Drop for Standalone {
     fn drop(&mut self) {
         if let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = kill_process(pid, Signal::KILL);
         }
     }

@@ -1,25 +1,27 @@
-//! Stock Pulsar clients, as their users have them. Each is a small program (`tests/pulsar`, `tests/python/stock.py`)
-//! that does what lines tell it, so that a test is written once and every client runs it.
+//! Unmodified Pulsar clients behind a common line protocol.
 //!
-//! A line is a verb and fields `name=value` with tabs between; a field whose name begins with a dot is a
-//! property. `as` names what is opened, and later what is meant.
+//! Each client has a small driver program (`tests/pulsar`, `tests/python/stock.py`), so a test is written
+//! once and runs with every client.
 //!
-//! | verb | fields | does |
+//! A command is a verb followed by tab-separated `name=value` fields. A field whose name starts with a dot is
+//! a property. `as` names a producer, consumer or reader when it is opened, and refers to it afterwards.
+//!
+//! | Verb | Fields | Action |
 //! | --- | --- | --- |
-//! | `produce` | `topic`, `name`, `batch`, `compression`, `access` (Java's word), `chunked`, `schema`, `encrypted` (Java only) | opens a producer |
-//! | `turn` | `within` (ms) | has a producer that waits until it is alone (Java only) |
-//! | `send` | `payload`, `key`, `delay` (ms), `sequence` (id), properties | sends, and does not wait |
-//! | `flush` | | waits until all that was sent is acknowledged |
-//! | `consume` | `topic` or `pattern` (with `mode`: Java's word, Java only), `subscription`, `type`, `batch-index`, `receipts`, `encrypted` (Java only), `dead-letters`, `retries`, `patience` (ms), `hashes` (as in `0-9`), properties | subscribes from the beginning |
-//! | `read`, `more` | `topic` | opens a reader; asks it whether something is to come |
-//! | `receive` | `within` (ms) | the next message of a consumer or reader |
-//! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload` | of a message that was received |
-//! | `later` | `payload`, `delay` (ms) | puts a message off, by way of a retry letter topic |
-//! | `begin` | | a transaction, by a client of its own that is for them |
-//! | `rewind`, `close` | | to the beginning; closes whatever it is |
+//! | `produce` | `topic`, `name`, `batch`, `compression`, `access` (Java enum name), `chunked`, `schema`, `encrypted` (Java only) | opens a producer |
+//! | `turn` | `within` (ms) | waits for a producer that is waiting for exclusive access (Java only) |
+//! | `send` | `payload`, `key`, `delay` (ms), `sequence` (ID), properties | sends asynchronously |
+//! | `flush` | | waits until all sent messages are acknowledged |
+//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `batch-index`, `receipts`, `encrypted` (Java only), `dead-letters`, `retries`, `patience` (acknowledgement timeout, ms), `hashes` (such as `0-9`), properties | subscribes from the earliest position |
+//! | `read`, `more` | `topic` | opens a reader; checks whether it has a message available |
+//! | `receive` | `within` (ms) | returns the next message of a consumer or reader |
+//! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload` | acknowledges a received message individually, cumulatively or negatively |
+//! | `later` | `payload`, `delay` (ms) | reschedules a message through a retry letter topic |
+//! | `begin` | | begins a transaction on a separate transactional client |
+//! | `rewind`, `close` | | seeks to the beginning; closes a producer, consumer or reader |
 //!
-//! It answers each line with one: `ok` and fields, `nothing` (came in time), `error` and what the client says
-//! of it, or `unable` where it has no such thing.
+//! The driver replies to each command with one line: `ok` with fields, `nothing` on a timeout, `error` with
+//! the client's message, or `unable` if the client lacks the feature.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,12 +31,12 @@ use crate::java::class_path;
 use crate::python::{self, Script};
 use crate::wait::PATIENCE;
 
-/// A client of one version.
+/// A stock client and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
     /// The Java client of this version.
     Java(&'static str),
-    /// The Python client, which is the C++ one inside.
+    /// The Python client, which wraps the C++ client.
     Python,
     /// The Go client.
     Go,
@@ -42,12 +44,12 @@ pub enum Client {
     Rust,
 }
 
-/// All that tests run; `make pulsar-clients` brings them.
+/// All clients under test. `make pulsar-clients` installs them.
 pub const CLIENTS: [Client; 5] =
     [Client::Java("4.2.4"), Client::Java("2.10.6"), Client::Python, Client::Go, Client::Rust];
 
 impl Client {
-    /// Its name and version, for people.
+    /// Returns the client's display name and version.
     #[must_use]
     pub fn title(self) -> String {
         match self {
@@ -67,10 +69,10 @@ impl Client {
         }
     }
 
-    /// Starts it. `None`, said loudly, if it is missing and may be.
+    /// Starts the client's driver. Returns `None`, with a warning, if it is missing and skipping is allowed.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start(self, service_url: &str) -> Option<Session> {
         let mut command = match self {
@@ -88,11 +90,13 @@ impl Client {
     }
 }
 
-/// The stock Java admin client. A line is a call as in Java (`topics.getList`), and its arguments, with tabs
-/// between; all but texts are JSON, and so is the answer.
+/// Starts the driver of the stock Java admin client.
+///
+/// A command is a Java method (`topics.getList`) followed by tab-separated arguments. Arguments other than
+/// strings are JSON, and so is the result.
 ///
 /// # Panics
-/// When it cannot be started.
+/// Panics if it fails to start.
 #[must_use]
 pub fn admin(url: &str) -> Option<Session> {
     let mut command = java("java-4.2.4", "Admin")?;
@@ -100,10 +104,11 @@ pub fn admin(url: &str) -> Option<Session> {
     Some(Session { script: Script::spawn("the admin client", command) })
 }
 
-/// The stock `pulsar-admin` of a version. A line is its arguments; the answer has what it `printed`, on one line.
+/// Starts the driver of the stock `pulsar-admin` of a version. A command is its argument list; the reply
+/// field `printed` holds the output on one line.
 ///
 /// # Panics
-/// When it cannot be started.
+/// Panics if it fails to start.
 #[must_use]
 pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
     let mut command = java(&format!("tools-{version}"), "Tool")?;
@@ -111,18 +116,19 @@ pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
     Some(Session { script: Script::spawn("pulsar-admin", command) })
 }
 
-/// The stock Java client with its schemas: `tests/pulsar/java/Schemas.java` says which lines it takes.
+/// Starts the schema driver of the stock Java client. `tests/pulsar/java/Schemas.java` documents its
+/// commands.
 ///
 /// # Panics
-/// When it cannot be started.
+/// Panics if it fails to start.
 #[must_use]
 pub fn schemas(service_url: &str) -> Option<Session> {
     let mut command = java("java-4.2.4", "Schemas")?;
     command.arg(service_url);
-    Some(Session { script: Script::spawn("the client with schemas", command) })
+    Some(Session { script: Script::spawn("the schema client", command) })
 }
 
-/// The version that a manifest names behind this text.
+/// Returns the version that follows `prefix` in a manifest.
 fn pinned<'a>(manifest: &'a str, before: &str) -> &'a str {
     let (_, after) = manifest.split_once(before).expect("the manifest names the client");
     after.split(['"', '\n']).next().unwrap_or_default()
@@ -136,7 +142,7 @@ fn built(name: &str) -> Option<PathBuf> {
 fn java(folder: &str, class: &str) -> Option<Command> {
     let folder = built(folder)?;
     let mut command = Command::new("java");
-    // Small and quick to start: a test runs several.
+    // Use a small heap and fast startup, since a test runs several JVMs.
     command
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp"])
         .arg(class_path(&folder))
@@ -149,28 +155,29 @@ pub struct Session {
     script: Script,
 }
 
-/// What a client answered that is not what was asked for.
+/// Failure of a driver command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// It failed, and said this.
+    /// The client returned this error.
     Error(String),
-    /// It has no such thing.
+    /// The client does not support the feature.
     Unable,
-    /// It does not answer any more: another one has to be started.
+    /// The driver no longer responds and must be restarted.
     Silent,
 }
 
-/// Fields of an answer; properties with a dot before their names.
+/// Fields of a reply. Property names start with a dot.
 pub type Fields = BTreeMap<String, String>;
 
 impl Session {
-    /// Has it do something; `None` when nothing came in time. Words are parted by tabs.
+    /// Sends a tab-separated command and returns the reply's fields, or `None` if the driver replied
+    /// `nothing`.
     ///
     /// # Errors
-    /// With what the client says.
+    /// Fails if the client reports an error, lacks the feature, or does not respond.
     ///
     /// # Panics
-    /// When it has ended.
+    /// Panics if the driver has exited.
     #[track_caller]
     pub fn ask(&mut self, line: &str) -> Result<Option<Fields>, Refused> {
         self.script.send(line);

@@ -1,32 +1,31 @@
-//! Waiting for a condition, never for a time.
+//! Polling for a condition, used instead of fixed sleeps.
 
 use std::fmt::Display;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What a busy machine may take for anything that a test waits for; the stock client's minute between two
-/// looks for new topics included.
+/// Timeout for anything that a test waits for. It allows for a busy machine and for the stock client's
+/// one-minute topic discovery interval.
 pub const PATIENCE: Duration = Duration::from_secs(150);
 
-/// How long to leave a condition alone between two looks at it.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
 
-/// Looks again and again until `look` gives a value; returns it.
+/// Polls `check` until it succeeds and returns its value.
 ///
 /// # Panics
-/// When it gave none within [`PATIENCE`]: with what it said last.
+/// Panics with the last error if it does not succeed within [`TEST_TIMEOUT`].
 #[track_caller]
 pub fn until<T, E: Display>(what: &str, look: impl FnMut() -> Result<T, E>) -> T {
     match within(PATIENCE, look) {
         Ok(value) => value,
-        Err(not_yet) => panic!("waited {PATIENCE:?} for {what}: {not_yet}"),
+        Err(not_yet) => panic!("timed out after {PATIENCE:?} waiting for {what}: {not_yet}"),
     }
 }
 
-/// Looks again and again until `look` gives a value, or the time is over.
+/// Polls `check` until it succeeds or the timeout expires.
 ///
 /// # Errors
-/// With what it said last.
+/// Returns the last error on a timeout.
 pub fn within<T, E>(time: Duration, mut look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let deadline = Instant::now() + time;
     loop {

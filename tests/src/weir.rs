@@ -1,4 +1,4 @@
-//! A real `weir` in a process of its own.
+//! A real `weir` server running as a child process.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -23,10 +23,10 @@ use crate::artifacts;
 use crate::http::{self, Answer};
 use crate::wait::{self, PATIENCE};
 
-/// Lines of the log that a failed test shows.
+/// Number of log lines that a failed test prints.
 const LOG_SHOWN: usize = 60;
 
-/// The folders and settings of one weir, across its starts.
+/// The directories and settings of one weir instance, preserved across restarts.
 pub struct Home {
     folder: TempDir,
     settings: Vec<String>,
@@ -36,32 +36,32 @@ pub struct Home {
 }
 
 impl Home {
-    /// Empty folders.
+    /// Creates empty directories.
     ///
     /// # Panics
-    /// When they cannot be made.
+    /// Panics if they cannot be created.
     #[must_use]
     pub fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder for the test");
-        fs::create_dir(folder.path().join("plugins")).expect("a plug-in folder");
+        let folder = tempfile::tempdir().expect("the test directory is created");
+        fs::create_dir(folder.path().join("plugins")).expect("the plugin directory is created");
         Self { folder, settings: Vec::new(), environment: Vec::new(), config: None, open_files: None }
     }
 
-    /// Adds a setting, as in `limits.connections=3`.
+    /// Adds a setting, such as `limits.connections=3`.
     #[must_use]
     pub fn set(mut self, setting: &str) -> Self {
         self.settings.push(setting.to_owned());
         self
     }
 
-    /// Gives an extension ten seconds for a message: a thread of a busy machine may be left alone for longer than the 50 ms
-    /// that it has otherwise, and what it is late with counts as broken.
+    /// Raises an extension's deadline to ten seconds per message. On a busy machine, a thread can be
+    /// descheduled for longer than the default 50 ms, which would count as a filter failure.
     #[must_use]
     pub fn patient_with(self, class: &str) -> Self {
         self.set(&format!("extensions.\"{class}\".deadline=10s"))
     }
 
-    /// Sets a variable of its environment, instead of what was said of it before.
+    /// Sets an environment variable, replacing any earlier value.
     #[must_use]
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.environment.retain(|(known, _)| known != name);
@@ -69,24 +69,24 @@ impl Home {
         self
     }
 
-    /// Starts it with room for so many open files, which it may raise.
+    /// Sets the soft limit on open files. weir may raise it.
     #[must_use]
     pub fn open_files(mut self, number: u32) -> Self {
         self.open_files = Some(number);
         self
     }
 
-    /// Takes all settings away.
+    /// Removes all settings.
     #[must_use]
     pub fn without_settings(mut self) -> Self {
         self.settings.clear();
         self
     }
 
-    /// Starts with this configuration file.
+    /// Uses this configuration file content.
     ///
     /// # Panics
-    /// When it cannot be written.
+    /// Panics if the file cannot be written.
     #[must_use]
     pub fn config(mut self, toml: &str) -> Self {
         let path = self.folder.path().join("host.toml");
@@ -95,29 +95,29 @@ impl Home {
         self
     }
 
-    /// The drop folder.
+    /// Returns the plugin directory.
     #[must_use]
     pub fn plugins(&self) -> PathBuf {
         self.folder.path().join("plugins")
     }
 
-    /// Puts a file into the drop folder as it should be done: written beside, renamed over.
+    /// Installs a file in the plugin directory atomically, by writing it elsewhere and renaming it.
     ///
     /// # Panics
-    /// When it cannot be written.
+    /// Panics if it cannot be written.
     pub fn drop_file(&self, name: &str, bytes: &[u8]) {
         let beside = self.folder.path().join(format!("{name}.beside"));
         fs::write(&beside, bytes).expect("the artifact is written");
         fs::rename(&beside, self.plugins().join(name)).expect("the artifact is renamed");
     }
 
-    /// The data folder.
+    /// Returns the data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
-    /// A folder for what a test wants to write beside.
+    /// Returns the root directory, where a test may put its own files.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
@@ -126,7 +126,7 @@ impl Home {
     /// Starts weir and waits until it is ready.
     ///
     /// # Panics
-    /// When it does not become ready: with its log.
+    /// Panics with weir's log if it does not become ready.
     #[track_caller]
     #[must_use]
     pub fn start(self) -> Weir {
@@ -136,7 +136,7 @@ impl Home {
         }
     }
 
-    /// What starts weir here.
+    /// Builds the `weir serve` command.
     fn serve(&self) -> Command {
         let mut command = match self.open_files {
             None => Command::new(binary()),
@@ -163,18 +163,18 @@ impl Home {
         command
     }
 
-    /// Starts weir, which may refuse to.
+    /// Starts weir, allowing the startup to fail.
     ///
     /// # Errors
-    /// When it ends before it is ready.
+    /// Fails if weir exits before it is ready.
     ///
     /// # Panics
-    /// When it neither ends nor becomes ready in time.
+    /// Panics if it neither exits nor becomes ready in time.
     #[track_caller]
     pub fn try_start(self) -> Result<Weir, Refused> {
-        let mut child = self.serve().spawn().expect("weir is started");
+        let mut child = self.serve().spawn().expect("weir starts");
         let log = Arc::new(Mutex::new(Vec::new()));
-        let stderr = BufReader::new(child.stderr.take().expect("was piped"));
+        let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
         let collector = {
             let log = log.clone();
             thread::spawn(move || {
@@ -184,15 +184,15 @@ impl Home {
             })
         };
         let (sender, lines) = unbounded();
-        let stdout = BufReader::new(child.stdout.take().expect("was piped"));
+        let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
         thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
-                // Nobody reads on after the addresses; the pipe has to be emptied all the same.
+                // The receiver is dropped after the addresses, but the pipe must still be drained.
                 let _ = sender.send(line);
             }
         });
         let (mut pulsar, mut admin, mut rocketmq, mut said) = (None, None, None, String::new());
-        // The addresses come together, and what follows them is the data folder.
+        // The banner lists all addresses, followed by the data directory.
         while pulsar.is_none() || admin.is_none() || !said.contains("\ndata ") {
             match lines.recv_timeout(PATIENCE) {
                 Ok(line) => {
@@ -208,19 +208,19 @@ impl Home {
                     said.push('\n');
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    let status = child.wait().expect("weir ended");
-                    collector.join().expect("the log was read");
+                    let status = child.wait().expect("weir exits");
+                    collector.join().expect("the log reader finishes");
                     let log = format!("{said}{}", log.lock().join("\n"));
                     return Err(Refused { home: Box::new(self), status, log });
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    // The test fails; what it started must not stay.
+                    // Do not leave the process running when the test fails.
                     let _ = child.kill();
-                    panic!("weir said no addresses within {PATIENCE:?}:\n{said}{}", log.lock().join("\n"));
+                    panic!("weir printed no addresses within {PATIENCE:?}:\n{said}{}", log.lock().join("\n"));
                 }
             }
         }
-        let addresses = (pulsar.expect("was just read"), admin.expect("was just read"));
+        let addresses = (pulsar.expect("checked by the loop"), admin.expect("checked by the loop"));
         let (pulsar, admin) = addresses;
         let weir = Weir { home: Some(self), child, log, said, pulsar, admin, rocketmq };
         wait::until("weir to be ready", || match weir.try_call("GET", "/weir/v1/ready", &[], b"") {
@@ -238,19 +238,19 @@ impl Default for Home {
     }
 }
 
-/// A start that weir refused.
+/// A failed start of weir.
 pub struct Refused {
-    /// To try again.
+    /// The directories and settings, for another attempt.
     pub home: Box<Home>,
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// What it said on both outputs.
+    /// Combined stdout and stderr.
     pub log: String,
 }
 
 impl std::fmt::Debug for Refused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "refused ({}): {}", self.status, self.log)
+        write!(f, "startup failed ({}): {}", self.status, self.log)
     }
 }
 
@@ -259,120 +259,120 @@ pub struct Weir {
     home: Option<Home>,
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
-    /// What it printed up to its addresses.
+    /// The startup output on stdout, up to and including the addresses.
     pub said: String,
-    /// Where Pulsar clients connect.
+    /// Pulsar binary protocol address.
     pub pulsar: SocketAddr,
-    /// Where admin calls go.
+    /// Admin API address.
     pub admin: SocketAddr,
-    /// The name server of RocketMQ clients, if they are served.
+    /// RocketMQ name server address, if RocketMQ is enabled.
     pub rocketmq: Option<SocketAddr>,
 }
 
 impl Weir {
-    /// Its folders.
+    /// Returns the instance's directories and settings.
     ///
     /// # Panics
-    /// Never: it has them until it is dropped.
+    /// Never panics: they are present while the instance runs.
     #[must_use]
     pub fn home(&self) -> &Home {
-        self.home.as_ref().expect("a running weir has its folders")
+        self.home.as_ref().expect("a running weir has a home")
     }
 
-    /// Its process.
+    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Bytes of memory that it holds.
+    /// Returns the resident memory in bytes.
     ///
     /// # Panics
-    /// Where the system does not say it as Linux does.
+    /// Panics on systems without Linux's `/proc`.
     #[must_use]
     pub fn resident(&self) -> u64 {
         self.memory("VmRSS:")
     }
 
-    /// The most that it has held so far.
+    /// Returns the peak resident memory in bytes.
     ///
     /// # Panics
-    /// Where the system does not say it as Linux does.
+    /// Panics on systems without Linux's `/proc`.
     #[must_use]
     pub fn most_resident(&self) -> u64 {
         self.memory("VmHWM:")
     }
 
     fn memory(&self, row: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("a running process");
-        let line = status.lines().find_map(|line| line.strip_prefix(row)).expect("a Linux machine");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process is running");
+        let line = status.lines().find_map(|line| line.strip_prefix(row)).expect("the process status has this field (Linux only)");
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
     }
 
-    /// As clients want it.
+    /// Returns the `pulsar://` URL for clients.
     #[must_use]
     pub fn service_url(&self) -> String {
         format!("pulsar://{}", self.pulsar)
     }
 
-    /// What it has logged so far.
+    /// Returns the lines logged so far.
     #[must_use]
     pub fn log(&self) -> Vec<String> {
         self.log.lock().clone()
     }
 
-    /// The log itself, for a look at it after the end.
+    /// Returns a shared handle to the log, which remains readable after weir has stopped.
     #[must_use]
     pub fn log_so_far(&self) -> Arc<Mutex<Vec<String>>> {
         self.log.clone()
     }
 
-    /// From now on its disk takes nothing: files may not grow. What the system says of it is "File too
-    /// large".
+    /// Simulates a full disk by preventing files from growing. Writes then fail with "File too large".
     ///
     /// # Panics
-    /// When the system does not let us.
+    /// Panics if the limit cannot be set.
     #[track_caller]
     pub fn fill_disk(&self) {
         self.limit_files(Some(0));
     }
 
-    /// Its disk has room again.
+    /// Reverts [`fill_disk`](Self::fill_disk).
     ///
     /// # Panics
-    /// When the system does not let us.
+    /// Panics if the limit cannot be set.
     #[track_caller]
     pub fn empty_disk(&self) {
         self.limit_files(None);
     }
 
-    /// The hard limit stays as it is: whoever we are, the soft one can be raised to it again.
+    /// Sets the soft file size limit. The hard limit is unchanged, so the soft limit can be raised again
+    /// without privileges.
     #[track_caller]
     fn limit_files(&self, bytes: Option<u64>) {
         let ours = rustix::process::getrlimit(Resource::Fsize);
         let limit = Rlimit { current: bytes.or(ours.maximum), maximum: ours.maximum };
         prlimit(Some(Pid::from_child(&self.child)), Resource::Fsize, limit)
-            .expect("a limit of our own child");
+            .expect("the child's limit can be set");
     }
 
-    /// `kill -9`.
+    /// Kills weir with SIGKILL.
     ///
     /// # Panics
-    /// When it had ended before.
+    /// Panics if it has already exited.
     #[track_caller]
     #[must_use]
     pub fn kill(mut self) -> Home {
-        let ended = self.child.try_wait().expect("weir can be asked for");
-        assert!(ended.is_none(), "weir had ended by itself: {ended:?}");
+        let ended = self.child.try_wait().expect("weir's status is readable");
+        assert!(ended.is_none(), "weir had already exited: {ended:?}");
         self.child.kill().expect("weir is killed");
-        self.child.wait().expect("weir ended");
-        self.home.take().expect("a running weir has its folders")
+        self.child.wait().expect("weir exits");
+        self.home.take().expect("a running weir has a home")
     }
 
-    /// What `/metrics` says of one that has no labels.
+    /// Returns the value of an unlabelled metric from `/metrics`.
     ///
     /// # Panics
-    /// When there is none of that name.
+    /// Panics if the metric is missing.
     #[track_caller]
     #[must_use]
     pub fn metric(&self, name: &str) -> u64 {
@@ -382,18 +382,18 @@ impl Weir {
         value.unwrap_or_else(|| panic!("no {name} in {text}"))
     }
 
-    /// SIGTERM, and does not wait.
+    /// Sends SIGTERM without waiting.
     ///
     /// # Panics
-    /// When there is no such process any more.
+    /// Panics if the process no longer exists.
     pub fn ask_to_stop(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("weir is told to stop");
+        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("SIGTERM is sent");
     }
 
-    /// SIGTERM, and waits until it has ended.
+    /// Sends SIGTERM and waits for weir to exit.
     ///
     /// # Panics
-    /// When it does not end.
+    /// Panics if it does not exit in time.
     #[track_caller]
     #[must_use]
     pub fn stop(mut self) -> (Home, ExitStatus) {
@@ -401,16 +401,16 @@ impl Weir {
         let child = &mut self.child;
         let status = wait::until("weir to stop", || match child.try_wait() {
             Ok(Some(status)) => Ok(status),
-            Ok(None) => Err("it still runs".to_owned()),
+            Ok(None) => Err("still running".to_owned()),
             Err(error) => Err(error.to_string()),
         });
-        (self.home.take().expect("a running weir has its folders"), status)
+        (self.home.take().expect("a running weir has a home"), status)
     }
 
-    /// A call to the admin address.
+    /// Sends a request to the admin API.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// Fails if there is no response.
     pub fn try_call(
         &self,
         method: &str,
@@ -421,10 +421,10 @@ impl Weir {
         http::call(self.admin, method, path, headers, body)
     }
 
-    /// A call to the admin address.
+    /// Sends a request to the admin API.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     #[must_use]
     pub fn call(&self, method: &str, path: &str, body: &[u8]) -> Answer {
@@ -432,20 +432,20 @@ impl Weir {
         self.try_call(method, path, &headers, body).unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
 
-    /// What is at an address, as JSON.
+    /// Sends a GET request and returns the JSON body.
     ///
     /// # Panics
-    /// When it is refused.
+    /// Panics on an error status.
     #[track_caller]
     #[must_use]
     pub fn get(&self, path: &str) -> Value {
         self.call("GET", path, b"").ok().json()
     }
 
-    /// Sends JSON.
+    /// Sends a PUT request with a JSON body.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     #[must_use]
     pub fn put(&self, path: &str, body: &Value) -> Answer {
@@ -455,7 +455,7 @@ impl Weir {
     /// Registers a component under a class name.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     #[must_use]
     pub fn register(&self, class: &str, artifact: &[u8]) -> Answer {
@@ -464,10 +464,10 @@ impl Weir {
         self.try_call("PUT", &path, &headers, artifact).unwrap_or_else(|error| panic!("PUT {path}: {error}"))
     }
 
-    /// What is said of an extension; `None` if it is not registered.
+    /// Returns the status of an extension, or `None` if it is not registered.
     ///
     /// # Panics
-    /// When the answer is neither.
+    /// Panics on any other error.
     #[track_caller]
     #[must_use]
     pub fn extension(&self, class: &str) -> Option<Value> {
@@ -475,33 +475,34 @@ impl Weir {
         (answer.status != 404).then(|| answer.ok().json())
     }
 
-    /// The checksum of what is in force under a class name, eight hex digits; `None` if nothing is.
+    /// Returns the checksum of a class's active version as eight hex digits, or `None` if the class is not
+    /// registered.
     ///
     /// # Panics
-    /// When there is no answer.
+    /// Panics if there is no response.
     #[track_caller]
     #[must_use]
     pub fn in_force(&self, class: &str) -> Option<String> {
-        Some(self.extension(class)?["crc32"].as_str().expect("a checksum in hex").to_owned())
+        Some(self.extension(class)?["crc32"].as_str().expect("the status has a checksum").to_owned())
     }
 
-    /// Waits until an artifact is in force.
+    /// Waits until the artifact is the active version of the class.
     ///
     /// # Panics
-    /// When it does not come.
+    /// Panics on a timeout.
     #[track_caller]
     pub fn wait_in_force(&self, class: &str, artifact: &[u8]) {
         let wanted = artifacts::crc32(artifact);
         wait::until(&format!("{class} to be {wanted}"), || match self.in_force(class) {
             Some(crc32) if crc32 == wanted => Ok(()),
-            other => Err(format!("{other:?} is in force; refused: {}", self.get("/weir/v1/refused"))),
+            other => Err(format!("{other:?} is active; rejected files: {}", self.get("/weir/v1/refused"))),
         });
     }
 
-    /// Binds one class, with a configuration, to a topic's subscription.
+    /// Binds a class with a configuration to a subscription.
     ///
     /// # Panics
-    /// When it is refused.
+    /// Panics if the binding is rejected.
     #[track_caller]
     pub fn bind(&self, topic: &str, subscription: &str, class: &str, config: &Value, on_failure: &str) {
         let filter = match config {
@@ -514,20 +515,20 @@ impl Weir {
         let _ = self.put("/weir/v1/bindings", &binding).ok();
     }
 
-    /// A topic's statistics, as Pulsar's REST gives them. `topic` as in `public/default/flights`.
+    /// Returns a topic's statistics from the Pulsar admin API. `topic` has the form `public/default/flights`.
     ///
     /// # Panics
-    /// When there are none.
+    /// Panics on an error status.
     #[track_caller]
     #[must_use]
     pub fn stats(&self, topic: &str) -> Value {
         self.get(&format!("/admin/v2/persistent/{topic}/stats"))
     }
 
-    /// Messages that a subscription has not acknowledged.
+    /// Returns the number of messages in a subscription's backlog.
     ///
     /// # Panics
-    /// When the topic or the subscription is not there.
+    /// Panics if the topic or the subscription does not exist.
     #[track_caller]
     #[must_use]
     pub fn backlog(&self, topic: &str, subscription: &str) -> u64 {
@@ -536,10 +537,10 @@ impl Weir {
         backlog.and_then(Value::as_u64).unwrap_or_else(|| panic!("no backlog of {subscription} in {stats}"))
     }
 
-    /// Waits until the [`backlog`](Self::backlog) is so many messages.
+    /// Waits until the [`backlog`](Self::backlog) equals `messages`.
     ///
     /// # Panics
-    /// When it does not come to that.
+    /// Panics on a timeout.
     #[track_caller]
     pub fn wait_for_backlog(&self, topic: &str, subscription: &str, messages: u64) {
         wait::until(&format!("a backlog of {messages} for {subscription} of {topic}"), || {
@@ -548,34 +549,34 @@ impl Weir {
         });
     }
 
-    /// Runs a command of the command line against this weir.
+    /// Runs a CLI command against this instance.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Output {
-        self.prepare(arguments).stdin(Stdio::null()).output().expect("weir is started")
+        self.prepare(arguments).stdin(Stdio::null()).output().expect("the command starts")
     }
 
-    /// As [`command`](Self::command), with more variables in its environment.
+    /// Runs a CLI command like [`command`](Self::command), with additional environment variables.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn command_in(&self, environment: &[(&str, &str)], arguments: &[&str]) -> Output {
         let mut command = self.prepare(arguments);
-        command.envs(environment.iter().copied()).stdin(Stdio::null()).output().expect("weir is started")
+        command.envs(environment.iter().copied()).stdin(Stdio::null()).output().expect("the command starts")
     }
 
-    /// Starts a command that reads what a test types.
+    /// Starts a CLI command whose stdin the test writes to.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if it fails to start.
     #[must_use]
     pub fn start_command(&self, arguments: &[&str]) -> Typing {
         let mut command = self.prepare(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Typing { child: Some(command.spawn().expect("weir is started")) }
+        Typing { child: Some(command.spawn().expect("the command starts")) }
     }
 
     fn prepare(&self, arguments: &[&str]) -> Command {
@@ -588,59 +589,60 @@ impl Weir {
     }
 }
 
-/// A command with its standard input. Killed when dropped.
+/// A running CLI command with piped stdin. Killed when dropped.
 pub struct Typing {
     child: Option<Child>,
 }
 
 impl Typing {
-    /// Types a line.
+    /// Writes a line to the command's stdin.
     ///
     /// # Panics
-    /// When the command has ended.
+    /// Panics if the command has exited.
     pub fn type_line(&mut self, line: &str) {
         let input = self.child.as_mut().and_then(|child| child.stdin.as_mut());
-        writeln!(input.expect("its input is open"), "{line}").expect("the command reads");
+        writeln!(input.expect("stdin is open"), "{line}").expect("the command reads its input");
     }
 
-    /// Whether the command has ended by itself.
+    /// Returns whether the command has exited.
     ///
     /// # Panics
-    /// When it cannot be asked for.
+    /// Panics if its status cannot be read.
     pub fn has_ended(&mut self) -> bool {
-        let child = self.child.as_mut().expect("it was not ended before");
-        child.try_wait().expect("the command can be asked for").is_some()
+        let child = self.child.as_mut().expect("the child is present until `end`");
+        child.try_wait().expect("the command's status is readable").is_some()
     }
 
-    /// Waits for the next line that the command says to people: an output of [`end`](Self::end) then lacks what follows it.
+    /// Waits for the next line on stderr. This consumes stderr, so the output of [`end`](Self::end) will not
+    /// contain it.
     ///
     /// # Panics
-    /// When it says nothing.
+    /// Panics on a timeout.
     pub fn next_word(&mut self) -> String {
-        let stderr = self.child.as_mut().and_then(|child| child.stderr.take()).expect("nobody else reads it");
+        let stderr = self.child.as_mut().and_then(|child| child.stderr.take()).expect("stderr has not been taken");
         let (tell, told) = unbounded();
-        // It ends with the command.
+        // The thread ends when the command exits.
         thread::spawn(move || {
             BufReader::new(stderr).lines().map_while(Result::ok).try_for_each(|line| tell.send(line))
         });
-        told.recv_timeout(PATIENCE).expect("it says something")
+        told.recv_timeout(PATIENCE).expect("the command writes to stderr")
     }
 
-    /// Ends the input, and waits for the command's end.
+    /// Closes stdin and waits for the command to exit.
     ///
     /// # Panics
-    /// When it cannot be waited for.
+    /// Panics if waiting fails.
     #[must_use]
     pub fn end(mut self) -> Output {
-        let child = self.child.take().expect("it was not ended before");
-        child.wait_with_output().expect("the command ends")
+        let child = self.child.take().expect("the child is present until `end`");
+        child.wait_with_output().expect("the command exits")
     }
 }
 
 impl Drop for Typing {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child {
-            // Ended or not, nothing of it stays.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -648,9 +650,9 @@ impl Drop for Typing {
 }
 
 impl Drop for Weir {
-    #[expect(clippy::print_stderr, reason = "a failed test shows what weir had to say")]
+    #[expect(clippy::print_stderr, reason = "a failed test prints weir's log")]
     fn drop(&mut self) {
-        // Ended or not, nothing of it stays.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
         if thread::panicking() {
@@ -664,16 +666,16 @@ impl Drop for Weir {
     }
 }
 
-/// The binary under test: `WEIR_BIN`, or what Cargo built beside this: a debug one for a test, a release
-/// one for a benchmark.
+/// Returns the binary under test: `WEIR_BIN`, or the one that Cargo built with the same profile (debug for
+/// tests, release for benchmarks).
 fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("WEIR_BIN") {
         return path.into();
     }
-    let beside = std::env::current_exe().expect("a test binary has a path");
+    let beside = std::env::current_exe().expect("the test binary has a path");
     // target/debug/deps/it-0123
     let path = beside.ancestors().nth(2).expect("Cargo puts test binaries into deps").join("weir");
     let how = if cfg!(debug_assertions) { "" } else { " --release" };
-    assert!(path.exists(), "{} is missing: `cargo build{how} -p weir` makes it", path.display());
+    assert!(path.exists(), "{} is missing; run `cargo build{how} -p weir`", path.display());
     path
 }

@@ -1,19 +1,20 @@
-//! Files of the repository that a test writes, and that it holds against what it has seen.
+//! Golden files: files in the repository that tests generate and compare with observed behaviour.
 
 use std::fs;
 use std::path::Path;
 
-/// Set to have such files written anew.
+/// Environment variable that makes tests regenerate the golden files.
 pub const WRITE: &str = "WEIR_TESTS_WRITE";
 
-/// Compares a file with what it should say; or writes it, if that is asked for.
+/// Compares a golden file with the expected content, or writes it if [`WRITE`] is set.
 ///
 /// # Panics
-/// When they differ: with the first line that does, the target that writes it, and `more`.
+/// Panics if they differ. The message shows the first differing line, the `make` target that regenerates the
+/// file, and `details`.
 #[track_caller]
 pub fn check(path: &Path, expected: &str, make: &str, more: &str) {
     if std::env::var_os(WRITE).is_some() {
-        fs::create_dir_all(path.parent().expect("a file lies in a folder")).expect("its folder is there");
+        fs::create_dir_all(path.parent().expect("the file has a parent directory")).expect("the directory is created");
         fs::write(path, expected).expect("the file is written");
         return;
     }
@@ -22,7 +23,8 @@ pub fn check(path: &Path, expected: &str, make: &str, more: &str) {
     let first = lines.find(|(there, expected)| there != expected);
     assert!(
         there == expected,
-        "{} is not what was seen; `make {make}` writes it anew.\nthere and seen: {first:#?}\n{more}",
+        "{} is out of date; regenerate it with `make {make}`.\nstored and observed: \
+             {first:#?}\n{more}",
         path.display()
     );
 }

@@ -1,23 +1,24 @@
-//! Good inputs, changed at random for as long as there is time: what `make fuzz` runs, in any room.
+//! Time-limited mutation fuzzer that `make fuzz` runs, usable from any crate.
 //!
-//! What is tried is safe code on stable Rust, so what can be found is a panic or a wrong answer, and changing
-//! good inputs finds those. cargo-fuzz would steer by coverage, and needs a nightly compiler that nothing else
-//! here needs.
+//! The targets are safe Rust, so the possible findings are panics and wrong results, which random mutation of
+//! valid inputs uncovers. cargo-fuzz would add coverage guidance, but it requires a nightly compiler that
+//! nothing else here needs.
 //!
-//! `make fuzz` gives each target a minute (`WEIR_FUZZ_SECONDS`); `make test` a fraction of a second.
+//! `make fuzz` gives each target one minute (`WEIR_FUZZ_SECONDS`); `make test` gives it a fraction of a
+//! second.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
-/// How much of an input that broke something is shown, in bytes.
+/// Maximum number of bytes of a failing input to print.
 const SHOWN: usize = 4096;
 
-/// Xorshift. Its seed is said, so that what was found is found again (`WEIR_FUZZ_SEED`).
+/// Xorshift random number generator. A failure prints its seed; set `WEIR_FUZZ_SEED` to reproduce it.
 #[derive(Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// Any number.
+    /// Returns the next random number.
     pub fn number(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -25,15 +26,15 @@ impl Dice {
         self.0
     }
 
-    /// A number below `n`; 0 if that is 0.
+    /// Returns a random number below `n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: usize) -> usize {
         (self.number() % n.max(1) as u64) as usize
     }
 
-    /// One of the seeds, changed in one to four ways: bits, bytes, lengths, cuts, repetitions, and parts of
-    /// other seeds.
+    /// Returns a random seed input with one to four mutations: bit flips, byte changes, boundary lengths,
+    /// truncation, repetition, or splicing with another seed.
     pub fn changed(&mut self, seeds: &[Vec<u8>]) -> Vec<u8> {
-        /// What lengths and offsets are wrong with.
+        /// Boundary values for length and offset fields.
         const ODD: [u32; 8] = [0, 1, 0x7f, 0x80, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff];
         let mut bytes = seeds[self.below(seeds.len())].clone();
         for _ in 0..=self.below(4) {
@@ -65,10 +66,10 @@ impl Dice {
     }
 }
 
-/// Calls `target` with each seed, then with changed ones until the time is up.
+/// Calls `target` with each seed input, then with mutated inputs until the time limit.
 ///
 /// # Panics
-/// When `target` does, with the seed of the dice and the input.
+/// Panics if `target` panics. The message contains the random seed and the input.
 pub fn fuzz(seeds: &[Vec<u8>], mut target: impl FnMut(&[u8], &mut Dice)) {
     let told = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let time = told("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);

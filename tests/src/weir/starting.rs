@@ -1,4 +1,4 @@
-//! A `weir` that is looked at before it is ready.
+//! A `weir` process that tests observe before it is ready.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::Home;
 use crate::wait;
 
-/// A weir that starts. Killed when dropped.
+/// A weir process during startup. Killed when dropped.
 pub struct Starting {
     home: Option<Home>,
     child: Child,
@@ -20,15 +20,15 @@ pub struct Starting {
 }
 
 impl Home {
-    /// Starts weir and waits for nothing.
+    /// Starts weir without waiting for it to become ready.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn begin(self) -> Starting {
-        let mut child = self.serve().spawn().expect("weir is started");
+        let mut child = self.serve().spawn().expect("weir starts");
         let log = Arc::new(Mutex::new(Vec::new()));
-        let (stderr, lines) = (child.stderr.take().expect("was piped"), Arc::clone(&log));
+        let (stderr, lines) = (child.stderr.take().expect("stderr is piped"), Arc::clone(&log));
         thread::spawn(move || {
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
                 lines.lock().push(line);
@@ -39,10 +39,10 @@ impl Home {
 }
 
 impl Starting {
-    /// Where it answers admin calls: it logs that before it opens anything.
+    /// Returns the admin address, which weir logs before it opens any storage.
     ///
     /// # Panics
-    /// When it does not.
+    /// Panics if it is not logged in time.
     #[track_caller]
     #[must_use]
     pub fn admin(&self) -> SocketAddr {
@@ -54,25 +54,25 @@ impl Starting {
         })
     }
 
-    /// SIGTERM, and waits until it has ended.
+    /// Sends SIGTERM and waits for weir to exit.
     ///
     /// # Panics
-    /// When it does not end.
+    /// Panics if it does not exit in time.
     #[track_caller]
     #[must_use]
     pub fn stop(mut self) -> (Home, ExitStatus) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("weir is told to stop");
+        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("SIGTERM is sent");
         let status = wait::until("weir to stop", || match self.child.try_wait() {
             Ok(status) => status.ok_or_else(|| self.log.lock().join("\n")),
             Err(error) => Err(error.to_string()),
         });
-        (self.home.take().expect("a starting weir has its folders"), status)
+        (self.home.take().expect("a starting weir has a home"), status)
     }
 }
 
 impl Drop for Starting {
     fn drop(&mut self) {
-        // Ended or not, nothing of it stays.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

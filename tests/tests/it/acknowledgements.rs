@@ -1,5 +1,5 @@
-//! Late and repeated acknowledgements of filtered batches, with every stock client and with weir's own: each completes
-//! only the messages that it was meant for.
+//! Late and repeated acknowledgements of filtered batches, with every stock client and with weir's own. An
+//! acknowledgement must complete only the messages that it refers to.
 
 use std::thread;
 
@@ -26,7 +26,7 @@ fn start() -> Option<Weir> {
 /// A topic with the subscription `s`.
 struct Topic<'w> {
     weir: &'w Weir,
-    /// As in `public/default/name`.
+    /// Short form, such as `public/default/name`.
     path: String,
     name: String,
 }
@@ -45,7 +45,7 @@ impl<'w> Topic<'w> {
         self.weir.bind(&self.name, "s", class, &json!({}), on_failure);
     }
 
-    /// Publishes one batch; each message is its payload and its value of `property`.
+    /// Publishes one batch. Each message is given as its payload and its value of `property`.
     fn publish(&self, property: &str, messages: &[(&str, &str)]) {
         let properties: Vec<_> = messages.iter().map(|(_, value)| [(property, *value)]).collect();
         let batch =
@@ -70,7 +70,7 @@ impl<'w> Topic<'w> {
 
 #[track_caller]
 fn ask(client: &mut Session, line: &str) -> weir_tests::stock::Fields {
-    client.ask(line).unwrap().unwrap_or_else(|| panic!("nothing came at {line:?}"))
+    client.ask(line).unwrap().unwrap_or_else(|| panic!("{line:?} timed out"))
 }
 
 #[track_caller]
@@ -88,7 +88,8 @@ fn acknowledge(client: &mut Session, name: &str, payloads: &[&str]) {
     }
 }
 
-/// The west consumer acknowledges twice while the east one holds, rejects and leaves its message.
+/// The west consumer acknowledges twice, while the east consumer holds its message, negatively acknowledges
+/// it, and disconnects.
 fn a_batch_is_split_between_consumers(topic: &Topic<'_>, client: &mut Session) {
     topic.bind(REGION, "withhold");
     topic.subscribe(client, "west", "\ttype=shared\t.region=west");
@@ -103,7 +104,7 @@ fn a_batch_is_split_between_consumers(topic: &Topic<'_>, client: &mut Session) {
     ask(client, "refuse\tas=east\tpayload=e");
     receives(client, "east", &["e"]);
     ask(client, "close\tas=east");
-    wait::until("the consumers to go", || {
+    wait::until("the consumers to disconnect", || {
         let consumers = topic.weir.stats(&topic.path)["subscriptions"]["s"]["consumers"].clone();
         if consumers == json!([]) { Ok(()) } else { Err(consumers) }
     });
@@ -113,7 +114,7 @@ fn a_batch_is_split_between_consumers(topic: &Topic<'_>, client: &mut Session) {
     topic.wait_for_backlog(0);
 }
 
-/// The batch's id is acknowledged once more after a message of it has left quarantine.
+/// The batch's ID is acknowledged again after one of its messages is released from quarantine.
 fn a_message_is_released_out_of_a_batch(topic: &Topic<'_>, client: &mut Session) {
     topic.bind(MISBEHAVING, "withhold");
     topic.subscribe(client, "one", "\ttype=failover");
@@ -133,7 +134,7 @@ fn a_message_is_released_out_of_a_batch(topic: &Topic<'_>, client: &mut Session)
     topic.wait_for_backlog(0);
 }
 
-/// Index acknowledgements of a masked batch complete it, over a change of consumer.
+/// Batch index acknowledgements complete a masked batch, even across consumer changes.
 fn a_masked_batch_is_acknowledged_by_index(topic: &Topic<'_>, client: &mut Session) {
     const OPTIONS: &str = "\ttype=shared\tbatch-index=yes\t.weir.batch-index-ack=true";
     topic.bind(MISBEHAVING, "withhold");
@@ -153,7 +154,7 @@ fn a_masked_batch_is_acknowledged_by_index(topic: &Topic<'_>, client: &mut Sessi
 }
 
 #[test]
-fn a_repeated_acknowledgement_loses_nothing_with_any_stock_client() {
+fn repeated_ack_loses_no_message_with_stock_clients() {
     let Some(weir) = start() else { return };
     thread::scope(|scope| {
         for kind in CLIENTS {
@@ -174,7 +175,7 @@ fn a_repeated_acknowledgement_loses_nothing_with_any_stock_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn weirs_client_sees_the_producers_indexes_and_may_acknowledge_twice() {
+async fn weir_client_keeps_batch_indexes_and_tolerates_repeated_acks() {
     let Some(weir) = start() else { return };
     let topic = Topic::new(&weir, "own");
     topic.bind(REGION, "withhold");

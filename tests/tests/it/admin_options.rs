@@ -1,4 +1,5 @@
-//! Paths, query parameters and bodies of the admin REST API: read as Pulsar reads them, and honoured or rejected.
+//! Paths, query parameters and bodies of the admin REST API. weir parses them as Pulsar does, and either
+//! honours or rejects each option.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, entry, kind};
@@ -86,7 +87,7 @@ fn each_option_is_honoured_or_rejected() {
 }
 
 #[test]
-fn the_java_admin_client_finds_names_with_any_characters() {
+fn java_admin_client_handles_special_characters_in_names() {
     let weir = Home::new().start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut call = |line: String| -> Value {
@@ -111,7 +112,7 @@ fn the_java_admin_client_finds_names_with_any_characters() {
 }
 
 #[test]
-fn a_name_that_is_encoded_only_once_is_still_found() {
+fn singly_encoded_names_are_resolved() {
     let weir = Home::new().start();
     let _ = weir.call("PUT", &format!("{TOPICS}/a%2Bb/subscription/c%252Bd"), b"").ok();
     let subscriptions = |topic: &str| weir.get(&format!("{TOPICS}/{topic}/subscriptions"));
@@ -120,9 +121,9 @@ fn a_name_that_is_encoded_only_once_is_still_found() {
     let agent = [("User-Agent", "Pulsar-Java-v4.2.4")];
     let deleted =
         weir_tests::http::call(weir.admin, "DELETE", &format!("{TOPICS}/a+b"), &agent, b"").unwrap();
-    assert_eq!(deleted.status, 404, "a Pulsar client means the topic with a space");
+    assert_eq!(deleted.status, 404, "for a Pulsar client, `+` should mean a space");
     assert_eq!(weir.call("GET", &format!("{TOPICS}/a+b/stats?excludeConsumers=True"), b"").status, 200);
-    // Where both exist, Pulsar's reading wins.
+    // If both topics exist, Pulsar's interpretation takes precedence.
     let _ = weir.call("PUT", &format!("{TOPICS}/a%20b"), b"").ok();
     assert_eq!(subscriptions("a+b"), json!([]));
 }

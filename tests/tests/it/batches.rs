@@ -1,5 +1,5 @@
-//! Filtering inside a producer's batch: no match is ever lost, nothing else is delivered, and the backlog
-//! reaches 0, however the batch is compressed and the client acknowledges.
+//! Filtering within producer batches. Every matching message and no other is delivered, and the backlog
+//! reaches 0, for every compression type and acknowledgement mode.
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
@@ -17,7 +17,7 @@ fn start() -> Option<Weir> {
     Some(weir)
 }
 
-/// Delays of a batch: three match, none matches, all match; a batch of one.
+/// Delay values of four batches: three matches, no match, all matches, and a single message.
 const BATCHES: [&[i64]; 4] =
     [&[5, 61, 0, 90, -3, 60, 7, 8, 1000, 10], &[1, 2, 3, 60, -5], &[61, 62, 63, 64], &[100]];
 
@@ -26,7 +26,7 @@ fn publish(weir: &Weir, topic: &str, compression: &str, batched: bool) -> Vec<St
     for (b, batch) in BATCHES.iter().enumerate() {
         let size = if batched { batch.len().max(2).to_string() } else { "1".to_owned() };
         let arguments = [&weir.service_url(), topic, "--compression", compression, "--batch", &size];
-        let mut script = python::start("produce.py", &arguments).expect("was asked for before");
+        let mut script = python::start("produce.py", &arguments).expect("the interpreter was checked at startup");
         for (i, delay) in batch.iter().enumerate() {
             let payload = format!("{b}:{i}:{}", "long enough to be worth compressing ".repeat(3));
             if *delay > 60 {
@@ -42,7 +42,7 @@ fn publish(weir: &Weir, topic: &str, compression: &str, batched: bool) -> Vec<St
         assert_eq!(
             entries.len(),
             if batched { 1 } else { batch.len() },
-            "batched as the test says: {said:?}"
+            "unexpected batching: {said:?}"
         );
     }
     matching
@@ -56,7 +56,7 @@ fn consume(weir: &Weir, topic: &str, subscription: &str, more: &[&str]) -> Scrip
     let url = weir.service_url();
     let mut arguments = vec![url.as_str(), topic, subscription];
     arguments.extend_from_slice(more);
-    let script = python::start("consume.py", &arguments).expect("was asked for before");
+    let script = python::start("consume.py", &arguments).expect("the interpreter was checked at startup");
     assert_eq!(script.json(), json!({ "subscribed": true }));
     script
 }
@@ -82,15 +82,15 @@ fn check(weir: &Weir, topic: &str, compression: &str, batched: bool) {
         let unacknowledged = payloads(&consume(weir, &name, subscription, &again).rest());
         assert_eq!(unacknowledged, matching, "{topic}, {subscription}, not acknowledged");
         let received = payloads(&consume(weir, &name, subscription, &all).rest());
-        assert_eq!(received, matching, "{topic}, {subscription}, delivered again");
+        assert_eq!(received, matching, "{topic}, {subscription}, redelivered");
         weir.wait_for_backlog(&format!("public/default/{topic}"), subscription, 0);
         let nothing = consume(weir, &name, subscription, more).rest();
-        assert_eq!(nothing, Vec::<Value>::new(), "{topic}, {subscription}, all was acknowledged");
+        assert_eq!(nothing, Vec::<Value>::new(), "{topic}, {subscription}, after acknowledging everything");
     }
 }
 
 #[test]
-fn only_matches_of_a_batch_are_delivered_however_it_is_compressed() {
+fn batches_are_filtered_with_every_compression() {
     let Some(weir) = start() else { return };
     for compression in COMPRESSIONS {
         check(&weir, &format!("batched-{compression}"), compression, true);
@@ -98,15 +98,15 @@ fn only_matches_of_a_batch_are_delivered_however_it_is_compressed() {
 }
 
 #[test]
-fn unbatched_messages_are_filtered_alike() {
+fn unbatched_messages_are_filtered() {
     let Some(weir) = start() else { return };
     check(&weir, "unbatched-none", "none", false);
     check(&weir, "unbatched-lz4", "lz4", false);
 }
 
-/// Batches so large that subscriptions share their view.
+/// The batches are large enough for the subscriptions to share the decoded cache.
 #[test]
-fn subscriptions_that_judge_the_same_batches_get_each_their_own() {
+fn subscriptions_filter_shared_batches_independently() {
     const TOPIC: &str = "persistent://public/default/viewed";
     let delay = |n: usize| (!n.is_multiple_of(7)).then_some(n * 37 % 120);
     for (form, file) in [(Form::Component, "late.wasm"), (Form::Native, "late.so")] {
@@ -139,9 +139,9 @@ fn subscriptions_that_judge_the_same_batches_get_each_their_own() {
     }
 }
 
-/// Subscriptions share what they find in such messages; what each makes of it is its own.
+/// Subscriptions share the decoded form of unbatched messages, but each has its own verdicts.
 #[test]
-fn subscriptions_of_one_topic_each_get_their_own_of_messages_that_came_one_by_one() {
+fn subscriptions_filter_shared_unbatched_messages_independently() {
     const TOPIC: &str = "persistent://public/default/siblings";
     let Some(weir) = start() else { return };
     let delay = |n: u64| (!n.is_multiple_of(11)).then_some(n * 37 % 101);
@@ -157,7 +157,7 @@ fn subscriptions_of_one_topic_each_get_their_own_of_messages_that_came_one_by_on
         producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());
     }
     assert_eq!(producer.rest().len(), 3000);
-    // They stay until all have theirs.
+    // Keep all consumers connected until each has received its messages.
     let consumers = subscriptions.map(|(name, late)| (consume(&weir, TOPIC, &name, &[]), late, name));
     for (consumer, late, subscription) in &consumers {
         let got: Vec<Value> = late.iter().map(|_| consumer.json()).collect();

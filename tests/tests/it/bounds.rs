@@ -1,5 +1,5 @@
-//! Numbers and lengths that a peer chooses: each has a bound, and beyond it an answer that names the bound.
-//! The connection goes on, unless the command has no answer that could say no.
+//! Limits on numbers and lengths that a client controls. Exceeding a limit returns an error that names it.
+//! The connection stays open unless the command has no error response.
 
 use weir_tests::pulsar::{Connection, Fields, Received, entry, entry_of, error, frame_with, kind};
 use weir_tests::weir::{Home, Weir};
@@ -22,17 +22,17 @@ fn subscribe(subscription: &str, id: u64, request: u64) -> Fields {
     Fields::new().bytes(1, TOPIC).bytes(2, subscription).int(3, 1).int(4, id).int(5, request)
 }
 
-/// It is refused with that code, for that request, in words that hold all of `words`.
+/// Asserts an error response to `request` with this code and a message that contains all of `words`.
 #[track_caller]
 fn check_refused(answer: &Received, request: u64, code: u64, words: &[&str]) {
     let said = (answer.kind, answer.body.int(1), answer.body.int(2));
     assert_eq!(said, (kind::ERROR, Some(request), Some(code)), "{answer:?}");
     let text = answer.body.text(3);
-    assert!(words.iter().all(|word| text.contains(word)), "{text:?} has not {words:?}");
+    assert!(words.iter().all(|word| text.contains(word)), "{text:?} does not contain all of {words:?}");
 }
 
 #[test]
-fn names_and_properties_of_clients_are_bounded() {
+fn client_names_and_properties_are_limited() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     let (longest, longer) = ("n".repeat(LONGEST_NAME), "n".repeat(LONGEST_NAME + 1));
@@ -70,14 +70,14 @@ fn names_and_properties_of_clients_are_bounded() {
 }
 
 #[test]
-fn a_topic_or_namespace_name_that_is_too_long_gets_a_final_error() {
+fn overlong_topic_or_namespace_gets_non_retriable_error() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
-    // The error of a malformed name quotes it, which must not make a frame that is too large.
+    // The error for a malformed name quotes it, which must not produce an oversized frame.
     for long in ["n".repeat(5000), format!("{}/b/c", "\u{1}".repeat(4 << 20))] {
         let named = Fields::new().bytes(1, &long).int(2, 1);
         let in_namespace = || Fields::new().int(1, 1).int(2, 1).bytes(3, &long).bytes(4, ".*");
-        // The command, and the fields of its response that hold the code and the text.
+        // Each case is a command, its body, and the response fields that hold the error code and message.
         for (command, body, code, text) in [
             (kind::LOOKUP, named.clone(), 6, 7),
             (kind::PARTITIONED_METADATA, named.clone(), 4, 5),
@@ -93,7 +93,8 @@ fn a_topic_or_namespace_name_that_is_too_long_gets_a_final_error() {
         ] {
             connection.send(command, body);
             let answer = connection.read().body;
-            // Java does not retry either code. C++ retries the second, but it asks for the partitions first.
+            // Java does not retry either code. C++ retries InvalidTopicName, but requests the partition
+            // metadata first.
             let is_first = command == kind::PARTITIONED_METADATA;
             let expected = if is_first { error::NOT_ALLOWED } else { error::INVALID_TOPIC_NAME };
             assert_eq!(answer.int(code), Some(expected), "command {command}");
@@ -102,7 +103,7 @@ fn a_topic_or_namespace_name_that_is_too_long_gets_a_final_error() {
     }
 }
 
-/// Publishes a batch that claims to have so many messages; the answer.
+/// Publishes a batch whose metadata claims `claimed` messages and returns the response.
 fn publish_batch(connection: &mut Connection, sequence: u64, claimed: i64) -> Received {
     let metadata = Fields::new().bytes(1, "p").int(2, sequence).int(3, 1).int(11, claimed.cast_unsigned());
     let single = Fields::new().int(3, 1).done();
@@ -114,7 +115,7 @@ fn publish_batch(connection: &mut Connection, sequence: u64, claimed: i64) -> Re
 }
 
 #[test]
-fn a_batch_has_one_to_a_hundred_thousand_messages() {
+fn batch_size_must_be_between_1_and_100000() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -141,7 +142,7 @@ fn published(weir: &Weir, count: u64) -> Connection {
 }
 
 #[test]
-fn any_number_of_permits_is_taken_but_none() {
+fn flow_accepts_any_permit_count_except_zero() {
     let weir = Home::new().start();
     let mut connection = published(&weir, 3);
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
@@ -152,16 +153,17 @@ fn any_number_of_permits_is_taken_but_none() {
         let message = connection.read_kind(kind::MESSAGE);
         assert!(message.entry.ends_with(n.to_string().as_bytes()), "{message:?}");
     }
-    // It has no answer that could say no, and a client that sends it is broken: as Pulsar's.
+    // FLOW has no error response, and a client that sends zero permits is faulty. Pulsar also closes the
+    // connection.
     connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, 0));
     assert_eq!(connection.until_closed(), []);
 }
 
 #[test]
-fn request_ids_come_back_as_they_were() {
+fn request_ids_are_echoed_unchanged() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
-    // −1 and its like are ten bytes on the wire.
+    // Negative IDs such as −1 take ten bytes on the wire.
     for (n, request) in [0, u64::MAX, i64::MAX as u64, 1 << 63].into_iter().enumerate() {
         let answer = connection.producer(TOPIC, n as u64, request);
         assert_eq!((answer.kind, answer.body.int(1)), (kind::PRODUCER_SUCCESS, Some(request)));
@@ -175,7 +177,7 @@ fn request_ids_come_back_as_they_were() {
 }
 
 #[test]
-fn handles_that_are_not_there_are_answered() {
+fn unknown_producer_and_consumer_ids_are_handled() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     let id = u64::MAX;
@@ -188,18 +190,18 @@ fn handles_that_are_not_there_are_answered() {
         let answer = connection.read();
         assert_eq!((answer.kind, answer.body.int(1)), (kind::SUCCESS, Some(8)));
     }
-    // These have no answer, and the handle may just have been closed.
+    // These commands have no response, and the consumer may just have been closed.
     connection.send(kind::FLOW, Fields::new().int(1, id).int(2, 1));
     connection.send(kind::ACK, Fields::new().int(1, id).int(2, 0));
     connection.send(kind::PING, Fields::new());
     assert_eq!(connection.read().kind, kind::PONG);
     let sent = entry("p", 0, &[], b"x");
     connection.write(&frame_with(kind::SEND, Fields::new().int(1, id).int(2, 0), &sent));
-    assert_eq!(connection.until_closed(), [], "nobody would hear that it was not stored");
+    assert_eq!(connection.until_closed(), [], "closing is the only way to report that the message was not stored");
 }
 
 #[test]
-fn places_out_of_any_range_are_the_nearest_there_is() {
+fn out_of_range_start_positions_are_clamped() {
     let weir = Home::new().start();
     let mut publisher = published(&weir, 2);
     let mut connection = Connection::open(weir.pulsar);
@@ -231,11 +233,11 @@ fn places_out_of_any_range_are_the_nearest_there_is() {
 }
 
 #[test]
-fn a_pattern_or_properties_that_are_too_much_are_left_to_the_client_or_refused() {
+fn oversized_pattern_is_ignored_and_oversized_properties_are_rejected() {
     let weir = Home::new().start();
     let mut connection = published(&weir, 0);
     let list = |request| Fields::new().int(1, request).bytes(2, "public/default");
-    // What is too long to be evaluated is not: the client does it.
+    // The broker does not evaluate an overlong pattern; the client filters the list itself.
     connection.send(kind::GET_TOPICS_OF_NAMESPACE, list(1).bytes(4, "x".repeat(1 << 20)));
     let answer = connection.read();
     assert_eq!(answer.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "{answer:?}");
@@ -250,7 +252,7 @@ fn a_pattern_or_properties_that_are_too_much_are_left_to_the_client_or_refused()
 }
 
 #[test]
-fn limits_of_the_configuration_have_bounds_of_their_own() {
+fn configured_limits_are_range_checked() {
     let mut home = Home::new();
     for setting in [
         "limits.max-message-size=1",
@@ -263,7 +265,7 @@ fn limits_of_the_configuration_have_bounds_of_their_own() {
         "storage.max-entries-per-ledger=0",
         "broker.max-partitions=0",
     ] {
-        let refused = home.set(setting).try_start().err().unwrap_or_else(|| panic!("{setting} was taken"));
+        let refused = home.set(setting).try_start().err().unwrap_or_else(|| panic!("{setting} was accepted"));
         let key = setting.split('=').next().unwrap_or_default();
         assert!(refused.log.contains(key) && refused.log.contains("expected"), "{setting}: {}", refused.log);
         home = refused.home.without_settings();

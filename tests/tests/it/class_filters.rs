@@ -1,4 +1,5 @@
-//! Stock RocketMQ consumers with a class filter: those that upload it, each version for real, and those that do not.
+//! Class filters with stock RocketMQ consumers, covering real client versions that upload the filter and
+//! those that do not.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use weir_tests::java::{check_bodies, consume, lines, produce, receive_all, until
 use weir_tests::rocketmq::{Remoting, bodies, sending};
 use weir_tests::weir::{Home, Weir};
 
-/// A component in base64, as a file that a client sends.
+/// Writes a component as a base64 file for a client to upload, and returns the driver argument.
 fn source(weir: &Weir, name: &str) -> Option<String> {
     let component = artifacts::read(name, Form::Component)?;
     let path = weir.home().folder().join(format!("{name}.base64"));
@@ -17,7 +18,7 @@ fn source(weir: &Weir, name: &str) -> Option<String> {
     Some(format!("source={}", path.display()))
 }
 
-/// What groups have registered for themselves: scope, form and checksum of each.
+/// Returns the scope, form and checksum of each extension that a consumer group has registered.
 fn of_groups(weir: &Weir) -> Vec<[String; 3]> {
     let all = weir.get("/weir/v1/extensions");
     let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -42,13 +43,14 @@ fn check_version(version: &str) {
         .map(|(scope, name)| [scope.to_owned(), "component".to_owned(), crc32(name)]);
     assert_eq!(of_groups(&weir), registered);
 
-    // Both wait by now: what comes is judged at once.
+    // Both consumers are long-polling by now, so new messages are evaluated on arrival.
     produce(&weir, version, "T", "one", &lines(20..30)).unwrap();
     check_bodies(&receive_all(&first, 5), (20..30).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&second, 5), (20..30).filter(|n| n % 2 == 0));
 
     until_passed(&weir, "odd", "T");
-    // Its end commits what it has. What it registered stays, and judges for members that cannot send it.
+    // The consumer commits its offsets on exit. Its filter stays registered and applies to group members that
+    // cannot upload one.
     first.end_input();
     assert_eq!(first.line(), None);
     drop(second);
@@ -60,22 +62,22 @@ fn check_version(version: &str) {
 }
 
 #[test]
-fn a_client_of_4_2_is_filtered_by_what_it_uploads() {
+fn client_4_2_uses_uploaded_filter() {
     check_version("4.2.0");
 }
 
 #[test]
-fn a_client_of_4_9_is_filtered_by_what_it_uploads() {
+fn client_4_9_uses_uploaded_filter() {
     check_version("4.9.8");
 }
 
 #[test]
-fn a_client_of_5_1_is_filtered_by_what_it_uploads() {
+fn client_5_1_uses_uploaded_filter() {
     check_version("5.1.0");
 }
 
 #[test]
-fn a_client_that_never_uploads_is_filtered_by_what_is_installed() {
+fn client_without_upload_uses_installed_class() {
     let version = "5.4.0";
     let weir = Home::new().start();
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
@@ -86,10 +88,10 @@ fn a_client_that_never_uploads_is_filtered_by_what_is_installed() {
     std::fs::write(&path, "package demo; public class Swap { }").unwrap();
     let source = format!("source={}", path.display());
     let consumer = consume(&weir, version, &["T", "G", "CLASS", "demo.Swap", &source]).unwrap();
-    // Until there is such a class its pulls wait.
+    // Pulls wait until the class is registered.
     weir_tests::wait::until("the consumer to wait for its filter", || {
         match weir.metric("weir_rocketmq_unfiltered_pulls") {
-            0 => Err("none waits"),
+            0 => Err("no pull is waiting"),
             _ => Ok(()),
         }
     });
@@ -98,7 +100,7 @@ fn a_client_that_never_uploads_is_filtered_by_what_is_installed() {
 }
 
 #[test]
-fn what_a_group_sends_is_waited_for_where_its_class_is_installed() {
+fn pull_waits_for_group_upload_despite_installed_class() {
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let weir = Home::new().start();
     let _ = weir.register("demo.Swap", &odd).ok();
@@ -115,13 +117,14 @@ fn what_a_group_sends_is_waited_for_where_its_class_is_installed() {
         "consumerGroup": "G", "topic": "T", "queueId": "0", "queueOffset": "0", "maxMsgNums": "32", "sysFlag": "10",
         "commitOffset": "0", "suspendTimeoutMillis": "60000", "subVersion": "0",
     });
-    // It comes first: the installed class would reject what the group wants.
+    // The pull arrives before the upload. The installed class would filter out the message that the group
+    // wants.
     let pulled = member.send(11, &pull, b"");
     assert!(member.is_silent(pulled, Duration::from_millis(300)));
     let fields = json!({ "consumerGroup": "G", "topic": "T", "className": "demo.Swap", "classCRC": "0" });
     assert_eq!(connect().ask(302, &fields, b"sql92:n = '0'").code, 0);
     assert_eq!(bodies(&member.answer(pulled)), ["0"]);
-    // Who never sends any is not kept waiting.
+    // A client version that never uploads a filter does not have to wait.
     let mut newer = connect();
     newer.version = 435;
     let mut pull = pull;

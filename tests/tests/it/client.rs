@@ -1,4 +1,4 @@
-//! weir's own client with a real Pulsar broker: what it does with weir, it does there.
+//! weir's client library against a real Pulsar broker, where it must behave as it does with weir.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,11 +31,11 @@ async fn publish(client: &Client, topic: &str, payloads: impl IntoIterator<Item 
     producer.close().await.unwrap();
 }
 
-/// The payloads of the next messages, in order of their text; all acknowledged.
+/// Receives and acknowledges `count` messages and returns their sorted payloads.
 async fn receive(consumer: &mut PatternConsumer, count: usize) -> Vec<String> {
     let mut payloads = Vec::new();
     while payloads.len() < count {
-        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message in time");
+        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
         let payload = String::from_utf8(message.payload.to_vec()).unwrap();
         assert_eq!(message.property("of"), Some(&*payload));
         consumer.consumer().acknowledge(&message).await.unwrap();
@@ -45,7 +45,8 @@ async fn receive(consumer: &mut PatternConsumer, count: usize) -> Vec<String> {
     payloads
 }
 
-/// Patterns of two namespaces, narrowed by properties; topics that come and go.
+/// Checks pattern subscriptions in two namespaces, restricted by properties, while topics are created and
+/// deleted.
 async fn follows_patterns(client: &Client, admin: &Admin) {
     let topics = [
         ("public/default/orders-eu", "prod", None),
@@ -85,7 +86,7 @@ async fn follows_patterns(client: &Client, admin: &Admin) {
     let firsts = ["first of public/default/orders-eu", "first of public/second/orders-us"];
     assert_eq!(receive(&mut consumer, 2).await, firsts);
 
-    // One comes later, and is read from its first message on; another one goes.
+    // A topic created later is read from its first message. Then another topic is deleted.
     admin.create_topic("public/default/orders-late", None, &env("prod")).await.unwrap();
     publish(client, "public/default/orders-late", ["late".to_owned()]).await;
     assert_eq!(receive(&mut consumer, 1).await, ["late"]);
@@ -104,14 +105,14 @@ async fn follows_patterns(client: &Client, admin: &Admin) {
     consumer.close().await.unwrap();
 }
 
-/// A list of topics that changes while it is consumed; what was not acknowledged comes again, and nothing else.
+/// Checks a topic list that changes during consumption. Only unacknowledged messages are redelivered.
 async fn consumes_a_list(client: &Client) {
     let topics = ["public/default/a", "public/default/b"].map(str::to_owned);
     let options = ConsumerOptions { initial_position: InitialPosition::Earliest, ..Default::default() };
     let mut consumer = client.subscribe(&topics[..1], "list", options.clone()).await.unwrap();
     publish(client, &topics[0], (0..100).map(|n| format!("{n:02}"))).await;
     for n in 0..100 {
-        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message in time");
+        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
         assert_eq!(message.payload, format!("{n:02}"));
         if n % 2 == 0 {
             consumer.acknowledge(&message).await.unwrap();
@@ -119,7 +120,7 @@ async fn consumes_a_list(client: &Client) {
     }
     consumer.subscribe_topic(&topics[1]).await.unwrap();
     publish(client, &topics[1], ["of b".to_owned()]).await;
-    let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message in time");
+    let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
     assert_eq!(message.payload, "of b");
     consumer.acknowledge(&message).await.unwrap();
     consumer.unsubscribe_topic(&topics[1]).await.unwrap();
@@ -127,21 +128,21 @@ async fn consumes_a_list(client: &Client) {
 
     consumer.redeliver().await.unwrap();
     for n in (0..100).filter(|n| n % 2 == 1) {
-        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message in time");
+        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
         assert_eq!(message.payload, format!("{n:02}"));
         consumer.acknowledge(&message).await.unwrap();
     }
     consumer.close().await.unwrap();
     let mut again = client.subscribe(&topics, "list", options).await.unwrap();
-    // That subscription was deleted, and begins anew.
-    let message = again.receive_within(PATIENCE).await.unwrap().expect("a message in time");
+    // The subscription on the second topic was deleted, so it starts from the beginning.
+    let message = again.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
     assert_eq!(message.payload, "of b");
     assert!(again.receive_within(Duration::from_secs(1)).await.unwrap().is_none());
 }
 
 #[test]
-fn works_with_a_real_pulsar_too() {
-    // Batches are acknowledged message by message, which a broker has to be told to take.
+fn client_works_with_real_pulsar() {
+    // The client acknowledges by batch index, which must be enabled on the broker.
     let Some(pulsar) = Standalone::start(&["acknowledgmentAtBatchIndexLevelEnabled=true"]) else { return };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {

@@ -1,4 +1,4 @@
-//! What the stock client does beside publishing and receiving in order.
+//! Stock client features beyond publishing and receiving in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use weir_tests::weir::{Home, Weir};
 
 const LATE: &str = "demo.LateFlights";
 
-/// Publishes numbers, with a delay that is late for every even one.
+/// Publishes numbered messages. The even ones have a delay that the filter considers late.
 fn publish(weir: &Weir, topic: &str, numbers: u64, batch: &str) {
     let mut script = python::start("produce.py", &[&weir.service_url(), topic, "--batch", batch]).unwrap();
     for n in 0..numbers {
@@ -24,7 +24,7 @@ fn number(message: &Value) -> u64 {
     message["payload"].as_str().and_then(|text| text.parse().ok()).expect("a number")
 }
 
-/// Each message is refused by the application when it comes first, and taken when it comes again.
+/// The application negatively acknowledges each message on first delivery and acknowledges it on redelivery.
 #[track_caller]
 fn check_negative_acknowledgement(batch: &str, filtered: bool) {
     let topic = "persistent://public/default/again";
@@ -51,25 +51,25 @@ fn check_negative_acknowledgement(batch: &str, filtered: bool) {
 }
 
 #[test]
-fn what_is_negatively_acknowledged_comes_again() {
+fn nacked_messages_are_redelivered() {
     let Some(_) = python::interpreter() else { return };
     check_negative_acknowledgement("1", false);
 }
 
 #[test]
-fn a_batch_that_is_negatively_acknowledged_comes_again() {
+fn nacked_batch_is_redelivered() {
     let Some(_) = python::interpreter() else { return };
     check_negative_acknowledgement("10", false);
 }
 
 #[test]
-fn a_filtered_batch_that_is_negatively_acknowledged_comes_again_as_it_was() {
+fn nacked_filtered_batch_is_redelivered_unchanged() {
     let Some(_) = python::interpreter() else { return };
     check_negative_acknowledgement("10", true);
 }
 
 #[test]
-fn a_partitioned_topic_is_published_to_and_consumed_whole() {
+fn partitioned_topic_delivers_all_messages() {
     let Some(_) = python::interpreter() else { return };
     let topic = "persistent://public/default/parts";
     let weir = Home::new().start();
@@ -87,19 +87,19 @@ fn a_partitioned_topic_is_published_to_and_consumed_whole() {
     let partitions: Vec<String> = (0..3).map(|n| format!("{topic}-partition-{n}")).collect();
     assert_eq!(by_partition.keys().cloned().collect::<Vec<_>>(), partitions);
     for (partition, numbers) in &by_partition {
-        assert!(numbers.is_sorted(), "in order within {partition}: {numbers:?}");
+        assert!(numbers.is_sorted(), "out of order within {partition}: {numbers:?}");
     }
     let all: BTreeSet<u64> = by_partition.into_values().flatten().collect();
-    assert_eq!((messages.len(), all.len()), (60, 60), "each once");
+    assert_eq!((messages.len(), all.len()), (60, 60), "each message should arrive once");
     for n in 0..3 {
         weir.wait_for_backlog(&format!("public/default/parts-partition-{n}"), "sub", 0);
     }
 }
 
-/// A stock client passes over what lies before its last cumulative acknowledgement, and so does not acknowledge it
-/// with the next one.
+/// A stock client skips a message that precedes its last cumulative acknowledgement, so its next cumulative
+/// acknowledgement must not cover that message.
 #[test]
-fn what_a_client_passes_over_is_kept_for_the_next_one() {
+fn message_skipped_by_client_goes_to_next_consumer() {
     const CLASS: &str = "demo.Misbehaving";
     const TOPIC: &str = "persistent://public/default/cumulative";
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
@@ -134,7 +134,7 @@ fn what_a_client_passes_over_is_kept_for_the_next_one() {
     publish("a", "accept");
     assert_eq!(consumer.json()["payload"], "a");
     unacked(0);
-    // It comes now, from before what is acknowledged.
+    // The withheld message is delivered now, with an ID before the acknowledged position.
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "deliver");
     unacked(1);
     publish("b", "accept");

@@ -1,4 +1,5 @@
-//! Whose code runs: Winch's at once, Cranelift's behind it, and no message the worse for the change.
+//! Tiered compilation: Winch code runs immediately, Cranelift code replaces it in the background, and no
+//! message is affected by the switch.
 
 use serde_json::json;
 use weir_tests::artifacts::{self, Form};
@@ -10,7 +11,7 @@ const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/code";
 
 #[test]
-fn better_code_comes_in_under_traffic_and_is_found_after_a_restart() {
+fn optimized_code_activates_under_traffic_and_is_cached() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().patient_with(CLASS).start();
     let _ = weir.register(CLASS, &filter).ok();
@@ -21,7 +22,8 @@ fn better_code_comes_in_under_traffic_and_is_found_after_a_restart() {
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1_000_000));
 
-    // Every other one passes. One at a time, so that batches are judged all along; some after the change.
+    // Every other message passes. Send one pair at a time so that evaluation continues throughout the switch
+    // and after it.
     let mut seen = vec![code(&weir)];
     let (mut sent, mut after) = (0_u64, 0);
     let mut send = |connection: &mut Connection| {
@@ -32,7 +34,7 @@ fn better_code_comes_in_under_traffic_and_is_found_after_a_restart() {
         }
         let message = connection.read_kind(kind::MESSAGE);
         let text = String::from_utf8_lossy(&message.entry).into_owned();
-        assert_eq!(text.rsplit('#').next().unwrap(), (sent - 1).to_string(), "none lost, none twice");
+        assert_eq!(text.rsplit('#').next().unwrap(), (sent - 1).to_string(), "a message was lost or duplicated");
     };
     wait::until("Cranelift's code", || {
         send(&mut connection);
@@ -45,7 +47,7 @@ fn better_code_comes_in_under_traffic_and_is_found_after_a_restart() {
     });
     assert_eq!(seen, ["winch", "cranelift"]);
     let broken = &weir.extension(CLASS).unwrap()["counts"]["broken-calls"];
-    assert_eq!(broken, &json!({}), "no batch was broken");
+    assert_eq!(broken, &json!({}), "no call should have failed");
 
     let (home, _) = weir.stop();
     let weir = home.start();

@@ -1,4 +1,4 @@
-//! The command line, as scripts use it: exit codes, JSON, and standard input that takes its time.
+//! The CLI as scripts use it: exit codes, JSON output and slow standard input.
 
 use std::process::Output;
 
@@ -21,7 +21,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn exit_codes_tell_refused_from_wrong() {
+fn exit_codes_distinguish_failures_from_usage_errors() {
     let weir = Home::new().start();
     run(&weir, &["topic", "create", "orders"], 0);
     run(&weir, &["topic", "list", "public/default"], 0);
@@ -37,8 +37,8 @@ fn exit_codes_tell_refused_from_wrong() {
         &["topic", "list", "public/default", "--url", "http://127.0.0.1:1"],
     ] {
         let output = run(&weir, refused, 1);
-        assert!(output.stdout.is_empty(), "an error is not printed as a result: {output:?}");
-        assert!(text(&output.stderr).starts_with("weir: "), "it says why: {output:?}");
+        assert!(output.stdout.is_empty(), "errors should not go to stdout: {output:?}");
+        assert!(text(&output.stderr).starts_with("weir: "), "stderr should give the reason: {output:?}");
     }
 
     for wrong in [
@@ -50,12 +50,12 @@ fn exit_codes_tell_refused_from_wrong() {
         &["produce", "orders", "-p", "no-value"],
     ] {
         let output = run(&weir, wrong, 2);
-        assert!(!output.stderr.is_empty(), "it says what is wrong: {output:?}");
+        assert!(!output.stderr.is_empty(), "stderr should describe the usage error: {output:?}");
     }
 }
 
 #[test]
-fn several_topics_and_patterns_are_consumed_together() {
+fn consume_accepts_multiple_topics_and_patterns() {
     let weir = Home::new().start();
     let _ = weir.put("/admin/v2/namespaces/public/more", &json!({})).ok();
     let topics = ["one", "persistent://public/more/two", "persistent://public/more/other"];
@@ -80,7 +80,7 @@ fn several_topics_and_patterns_are_consumed_together() {
 }
 
 #[test]
-fn a_pattern_takes_in_topics_that_come_later() {
+fn consume_pattern_discovers_new_topics() {
     let weir = Home::new().start();
     let consuming = weir.start_command(&[
         "consume",
@@ -105,7 +105,7 @@ fn a_pattern_takes_in_topics_that_come_later() {
 }
 
 #[test]
-fn programs_are_answered_in_json() {
+fn commands_support_json_output() {
     let weir = Home::new().start();
     run(&weir, &["topic", "create", "orders", "-p", "env=prod"], 0);
     let json_of = |arguments: &[&str]| -> Value {
@@ -122,7 +122,7 @@ fn programs_are_answered_in_json() {
 }
 
 #[test]
-fn a_topic_is_changed_and_nothing_is_if_one_change_cannot_be() {
+fn topic_set_applies_all_changes_or_none() {
     let weir = Home::new().start();
     run(&weir, &["topic", "create", "orders", "--partitions", "2", "-p", "env=prod", "-p", "region=west"], 0);
     run(&weir, &["topic", "set", "orders", "-p", "region=east", "--remove", "env", "--partitions", "3"], 0);
@@ -143,19 +143,19 @@ fn a_topic_is_changed_and_nothing_is_if_one_change_cannot_be() {
 }
 
 #[test]
-fn usage_names_what_is_needed_and_nothing_else() {
+fn usage_lists_only_required_arguments() {
     let weir = Home::new().start();
-    // Where weir is, the environment says: a command needs no word about it.
+    // The server address comes from the environment, so the usage line omits it.
     let output = run(&weir, &["topic", "create"], 2);
     let usage = text(&output.stderr);
     assert!(usage.contains("Usage: weir topic create <TOPIC>"), "{usage}");
 }
 
 #[test]
-fn a_configuration_file_is_checked_for_all_that_serve_refuses() {
+fn config_check_reports_the_same_errors_as_serve() {
     let home = Home::new().config("[log]\nfilter = 'inof'\n[limits]\nconnections = 0\n");
     let file = home.folder().join("host.toml").display().to_string();
-    let refused = home.try_start().err().expect("weir does not start");
+    let refused = home.try_start().err().expect("weir should fail to start");
     let weir = Home::new().start();
     let output = run(&weir, &["config", "check", &file], 1);
     let said = text(&output.stderr);
@@ -166,7 +166,7 @@ fn a_configuration_file_is_checked_for_all_that_serve_refuses() {
 }
 
 #[test]
-fn an_extension_and_its_configuration_come_together_or_not_at_all() {
+fn register_with_config_is_atomic() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let path = artifacts::path("late-flights", Form::Component).display().to_string();
     let weir = Home::new().start();
@@ -177,12 +177,12 @@ fn an_extension_and_its_configuration_come_together_or_not_at_all() {
     };
     let output = register(&path, r#"{"minutes": "many"}"#, 1);
     assert!(text(&output.stderr).contains("at /minutes: "), "{output:?}");
-    assert_eq!(weir.in_force(class), None, "it was looked at before anything was registered");
+    assert_eq!(weir.in_force(class), None, "the configuration should be validated before registration");
 
     register(&path, r#"{"minutes": 30}"#, 0);
     assert_eq!((weir.in_force(class), minutes(&weir)), (Some(artifacts::crc32(&late)), json!(30)));
 
-    // Another artifact of the class: a custom section at its end.
+    // A different artifact of the same class, with a custom section appended.
     let other = weir.home().folder().join("other.wasm");
     std::fs::write(&other, [&late[..], &[0, 2, 1, b'x']].concat()).unwrap();
     let other = other.display().to_string();
@@ -201,7 +201,7 @@ fn an_extension_and_its_configuration_come_together_or_not_at_all() {
     assert_eq!(text(&refused.stderr).matches("/minutes").count(), 1, "{refused:?}");
     assert_eq!(minutes(&weir), json!(50));
     let shown = text(&run(&weir, &["extension", "show", class], 0).stdout);
-    let refusal = shown.lines().find(|line| line.starts_with("last refusal")).expect("it is shown");
+    let refusal = shown.lines().find(|line| line.starts_with("last refusal")).expect("the last rejection is shown");
     assert!(refusal.contains("T") && refusal.contains("Z: ") && refusal.contains("at /minutes"), "{refusal}");
     for row in [&["configuration", r#"{"minutes":50}"#, "(set by rest)"][..], &["reads", "property delay"]] {
         assert!(has_row(&shown, row), "no {row:?} in {shown}");
@@ -210,14 +210,14 @@ fn an_extension_and_its_configuration_come_together_or_not_at_all() {
     assert!(has_row(&inspected, &["reads", "property delay"]), "{inspected}");
 }
 
-/// Whether a line of a table begins with the first and holds the others.
+/// Returns whether a table has a line that starts with the first cell and contains the others.
 fn has_row(table: &str, row: &[&str]) -> bool {
     table.lines().any(|line| line.starts_with(row[0]) && row.iter().all(|cell| line.contains(cell)))
 }
 
-/// One that no header takes, and that the artifact is not registered without.
+/// The artifact requires a configuration, and this one is too large for a header.
 #[test]
-fn a_large_configuration_comes_with_its_extension() {
+fn register_accepts_large_config() {
     let Some(lister) = artifacts::read("tenant-lister", Form::Component) else { return };
     let path = artifacts::path("tenant-lister", Form::Component).display().to_string();
     let weir = Home::new().start();
@@ -226,12 +226,13 @@ fn a_large_configuration_comes_with_its_extension() {
     let config = json!({ "rules": vec![rule; 4000] });
     let file = weir.home().folder().join("config.json");
     std::fs::write(&file, config.to_string()).unwrap();
-    assert!(config.to_string().len() > 200 << 10, "near the most that a configuration may have");
+    assert!(config.to_string().len() > 200 << 10, "the configuration should be close to the size limit");
     run(&weir, &["extension", "register", &path, "--config", &file.display().to_string()], 0);
     assert_eq!(weir.in_force(class), Some(artifacts::crc32(&lister)));
     assert_eq!(weir.get(&format!("/weir/v1/extensions/{class}/config")), config);
 
-    // In a header it is told where else it may stand, as long as the head can be read at all.
+    // If it is sent in a header, the error names the alternatives, provided that the request head is still
+    // readable.
     let put = |headers: &[(&str, &str)], body: &[u8]| {
         weir.try_call("PUT", &format!("/weir/v1/extensions/{class}"), headers, body).unwrap()
     };
@@ -254,7 +255,7 @@ fn a_large_configuration_comes_with_its_extension() {
 }
 
 #[test]
-fn a_binding_is_listed_with_the_configuration_that_it_brings() {
+fn filter_list_shows_binding_config() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let weir = Home::new().start();
     let _ = weir.register("demo.LateFlights", &late).ok();
@@ -263,9 +264,9 @@ fn a_binding_is_listed_with_the_configuration_that_it_brings() {
     assert!(has_row(&listed, &[TOPIC, r#"demo.LateFlights {"minutes":7}"#]), "{listed}");
 }
 
-/// What a user reads says each thing once.
+/// An error message must not repeat any of its parts.
 #[test]
-fn errors_tell_their_cause_once() {
+fn errors_state_their_cause_once() {
     let weir = Home::new().start();
     let folder = weir.home().folder();
     let html = folder.join("page.wasm");
@@ -291,18 +292,19 @@ fn errors_tell_their_cause_once() {
         let parts: Vec<&str> =
             said.trim_start_matches("weir: ").lines().flat_map(|l| l.split(": ")).collect();
         for (i, part) in parts.iter().enumerate().filter(|(_, part)| part.len() > 3) {
-            assert!(!parts[..i].iter().any(|before| before.contains(part)), "{part:?} is told twice: {said}");
+            assert!(!parts[..i].iter().any(|before| before.contains(part)), "{part:?} is repeated: {said}");
         }
     }
 }
 
 #[test]
-fn an_artifact_too_large_is_refused_with_the_servers_sentence() {
+fn oversized_artifact_reports_server_error() {
     let weir = Home::new().set("plugins.max-artifact-size=64KiB").start();
     let large = weir.home().folder().join("large.wasm");
     std::fs::write(&large, vec![0; 32 << 20]).unwrap();
     let large = large.display().to_string();
-    // Whoever still sends when the connection is closed never sees why: not once, of many times.
+    // A client that is still sending when the connection closes would miss the error. Repeat to catch that
+    // race.
     for _ in 0..5 {
         let refused = run(&weir, &["extension", "register", &large, "--class", "demo.Large"], 1);
         let said = text(&refused.stderr);
@@ -314,14 +316,14 @@ fn an_artifact_too_large_is_refused_with_the_servers_sentence() {
     assert_eq!(error_of(&run(&weir, &arguments, 1))["status"], 413);
 }
 
-/// An error as programs read it.
+/// Parses the JSON error from stderr.
 fn error_of(output: &Output) -> Value {
-    assert!(output.stdout.is_empty(), "an error is not printed as a result: {output:?}");
+    assert!(output.stdout.is_empty(), "errors should not go to stdout: {output:?}");
     serde_json::from_slice(&output.stderr).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 #[test]
-fn programs_are_told_errors_in_json() {
+fn errors_support_json_output() {
     let weir = Home::new().start();
     let down = ["topic", "list", "public/default", "--url", "127.0.0.1:1"];
     for (arguments, code, part) in [
@@ -353,9 +355,9 @@ fn programs_are_told_errors_in_json() {
     );
 }
 
-/// What people read names things as they typed them, and neither a command of the protocol nor an address.
+/// Error messages use the names that the user typed, and mention neither protocol commands nor REST paths.
 #[test]
-fn refusals_are_in_the_words_of_whoever_typed() {
+fn errors_use_cli_terms() {
     let weir = Home::new().start();
     let folder = weir.home().folder();
     let page = folder.join("page.wasm");
@@ -440,14 +442,14 @@ fn refusals_are_in_the_words_of_whoever_typed() {
             assert!(!said.contains(wire), "{wire} in {said:?} of {arguments:?}");
         }
     }
-    // An address needs no scheme.
+    // The scheme of an address is optional.
     run(&weir, &["topic", "list", "public/default", "--url", &weir.admin.to_string()], 0);
     let service = weir.pulsar.to_string();
     run(&weir, &["topic", "list", "public/default", "--pattern", "a/b/c", "--service-url", &service], 0);
 }
 
 #[test]
-fn who_binds_what_is_not_there_is_told_what_that_does() {
+fn binding_unregistered_class_explains_the_effect() {
     let weir = Home::new().start();
     let bind = |policy: &str| {
         let arguments = ["filter", "bind", "--topic", "t", "-s", "s", "demo.None", "--on-failure", policy];
@@ -465,7 +467,7 @@ fn who_binds_what_is_not_there_is_told_what_that_does() {
 }
 
 #[test]
-fn a_binding_may_bring_a_configuration_and_a_class_may_lose_its_own() {
+fn bind_accepts_config_and_configure_clears_it() {
     let weir = Home::new().start();
     let config = json!({ "expression": "amount > 99" });
     let bind = ["filter", "bind", "--topic", "t", "-s", "s", "weir.Sql92", "--config", &config.to_string()];
@@ -482,7 +484,7 @@ fn a_binding_may_bring_a_configuration_and_a_class_may_lose_its_own() {
 }
 
 #[test]
-fn what_works_is_not_replaced_by_a_slip_of_the_pen() {
+fn unregistered_class_does_not_replace_working_binding() {
     let weir = Home::new().start();
     let _ = weir.register("demo.F", &artifacts::accepting("demo.F")).ok();
     let bind = |class: &str, more: &[&str], code| {
@@ -498,7 +500,7 @@ fn what_works_is_not_replaced_by_a_slip_of_the_pen() {
 }
 
 #[test]
-fn a_binding_outlives_its_topic_and_whoever_deletes_that_is_told() {
+fn binding_survives_topic_deletion_with_a_notice() {
     let weir = Home::new().start();
     run(&weir, &["topic", "create", "flights"], 0);
     run(&weir, &["filter", "bind", "--topic", "flights", "-s", "late", "demo.None"], 0);
@@ -506,7 +508,7 @@ fn a_binding_outlives_its_topic_and_whoever_deletes_that_is_told() {
     let said = text(&deleted.stderr);
     let unbind = "weir filter unbind --topic 'persistent://public/default/flights' --subscription 'late'";
     assert!(said.contains(unbind), "{said}");
-    // A topic of that name that comes again is not open to everybody meanwhile.
+    // The binding remains, so a recreated topic is never unfiltered.
     run(&weir, &["topic", "create", "flights"], 0);
     let bindings: Value = weir.get("/weir/v1/bindings");
     assert_eq!(bindings[0]["topic"], "persistent://public/default/flights");
@@ -517,7 +519,7 @@ fn a_binding_outlives_its_topic_and_whoever_deletes_that_is_told() {
 }
 
 #[test]
-fn who_waits_for_messages_is_told_what_holds_them_up() {
+fn consume_reports_paused_delivery() {
     let weir = Home::new().start();
     run(&weir, &["topic", "create", "orders"], 0);
     run(&weir, &["filter", "bind", "--topic", "orders", "-s", "s", "demo.None"], 0);
@@ -533,7 +535,7 @@ fn who_waits_for_messages_is_told_what_holds_them_up() {
 }
 
 #[test]
-fn one_is_told_as_one() {
+fn single_message_is_reported_in_singular() {
     let weir = Home::new().start();
     let mut typing = weir.start_command(&["produce", TOPIC, "--json"]);
     typing.type_line(r#"{"payload": "a"}"#);
@@ -555,7 +557,7 @@ fn one_is_told_as_one() {
 }
 
 #[test]
-fn what_was_sent_before_a_bad_line_is_counted() {
+fn produce_reports_messages_sent_before_invalid_line() {
     let weir = Home::new().start();
     let mut typing = weir.start_command(&["produce", TOPIC, "--json"]);
     for line in [r#"{"payload": "a"}"#, r#"{"payload": "b"}"#, "nonsense"] {
@@ -568,7 +570,7 @@ fn what_was_sent_before_a_bad_line_is_counted() {
 }
 
 #[test]
-fn a_line_is_sent_when_it_is_typed() {
+fn produce_sends_each_line_immediately() {
     let weir = Home::new().start();
     let mut typing = weir.start_command(&["produce", TOPIC]);
     let mut connection = Connection::open(weir.pulsar);
@@ -576,7 +578,7 @@ fn a_line_is_sent_when_it_is_typed() {
     connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 10));
     for line in ["one", "two"] {
         typing.type_line(line);
-        // The input is open all the while.
+        // Standard input stays open throughout.
         let message = connection.read_kind(kind::MESSAGE);
         assert!(message.entry.ends_with(line.as_bytes()), "{line}: {:02x?}", message.entry);
     }

@@ -1,4 +1,4 @@
-//! What each stock client can do with weir: every cell of `docs/clients.md`, tried.
+//! Client compatibility matrix: tests every cell of `docs/clients.md` with each stock client.
 
 mod abilities;
 
@@ -17,10 +17,10 @@ use abilities::{ABILITIES, Trial, Tried, Unlike};
 const LATE: &str = "demo.LateFlights";
 const REGION: &str = "demo.Region";
 
-/// So small that a chunked message is small, too.
+/// Maximum message size, kept small so that chunked messages are small too.
 const MAX_MESSAGE: usize = 64 << 10;
 
-/// Tries everything with one client. `None` if it is missing and may be.
+/// Tests every feature with one client. Returns `None` if the client is missing and skipping is allowed.
 fn column(client: Client, place: Place) -> Option<Vec<Tried>> {
     let url = format!("pulsar://{}", place.pulsar);
     let session = client.start(&url)?;
@@ -32,23 +32,23 @@ fn column(client: Client, place: Place) -> Option<Vec<Tried>> {
         trial.topic = format!("persistent://{}/ability-{n}", trial.namespace);
         let tried = ability(&mut trial);
         if matches!(tried, Err(Silent)) {
-            trial.client = client.start(&url).expect("it was there before");
+            trial.client = client.start(&url).expect("the client started before");
         }
         tried
     });
     Some(tried.collect())
 }
 
-/// All clients at once, a column each.
+/// Tests all clients concurrently and returns one column per client.
 fn columns(place: Place) -> Option<Vec<Vec<Tried>>> {
     let columns = thread::scope(|scope| {
         let running = CLIENTS.map(|client| scope.spawn(move || column(client, place)));
-        running.map(|column| column.join().expect("a client answers each line"))
+        running.map(|column| column.join().expect("the client thread succeeds"))
     });
     columns.into_iter().collect()
 }
 
-/// What is not as it should be, a line for each cell, with its reason.
+/// Returns a label and the failure for each cell that did not succeed.
 fn exceptions(columns: &[Vec<Tried>]) -> Vec<(String, &Unlike)> {
     let mut lines = Vec::new();
     for (client, column) in CLIENTS.iter().zip(columns) {
@@ -61,7 +61,7 @@ fn exceptions(columns: &[Vec<Tried>]) -> Vec<(String, &Unlike)> {
     lines
 }
 
-/// The page; `pulsar` has the lines of [`exceptions`] with a real Pulsar.
+/// Renders the page. `pulsar` holds the lines of [`exceptions`] recorded with a real Pulsar.
 fn page(columns: &[Vec<Tried>], pulsar: &str) -> String {
     let mut page = String::from(
         "# What stock clients can do\n\n\
@@ -96,10 +96,10 @@ fn page(columns: &[Vec<Tried>], pulsar: &str) -> String {
 }
 
 #[test]
-fn stock_clients_can_do_what_the_page_says() {
+fn compatibility_page_matches_stock_clients() {
     let recorded = workspace().join("tests/pulsar/broker/clients.txt");
     if let Some(broker) = reference::broker() {
-        let columns = columns(broker).expect("all clients are there");
+        let columns = columns(broker).expect("all clients are installed");
         let lines = exceptions(&columns).into_iter().filter(|(_, why)| !matches!(why, Unable));
         fs::write(recorded, lines.map(|(line, _)| line + "\n").collect::<String>()).unwrap();
         return;
@@ -108,7 +108,8 @@ fn stock_clients_can_do_what_the_page_says() {
     let Some(region) = artifacts::read("region", Form::Component) else { return };
     let weir = Home::new()
         .set(&format!("limits.max-message-size={MAX_MESSAGE}"))
-        // All clients run at once: a thread may be left alone for longer than a filter usually has.
+        // All clients run at once, so a thread may be descheduled for longer than the default filter
+        // deadline.
         .set(&format!("extensions.\"{LATE}\".deadline=10s"))
         .set(&format!("extensions.\"{REGION}\".deadline=10s"))
         .start();

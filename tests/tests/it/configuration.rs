@@ -1,5 +1,5 @@
-//! What the configuration file says of extensions: one rule wherever it stands, at a start and in
-//! `weir config check`.
+//! Extension settings in the configuration file. They are validated the same way in every section, both at
+//! startup and by `weir config check`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,8 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.LateFlights";
 const WRONG: &str = "{ minutes = \"many\" }";
 
-/// `weir config check` of this text, on the folders of a home; another weir runs the command.
+/// Runs `weir config check` on this text against the directories of `home`. `weir` is only used to run the
+/// command.
 fn check(weir: &Weir, home: &Home, text: &str, more: &[&str]) -> Output {
     let file = weir.home().folder().join("checked.toml");
     fs::write(&file, text).unwrap();
@@ -36,7 +37,7 @@ fn of_binding(config: &str) -> String {
 }
 
 #[test]
-fn a_wrong_configuration_refuses_the_start_wherever_it_stands() {
+fn invalid_extension_config_fails_startup_in_any_section() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let other = Home::new().start();
     let extension = ("line 2: extensions.\"demo.LateFlights\".config is refused: ", of_extension(WRONG));
@@ -52,7 +53,7 @@ fn a_wrong_configuration_refuses_the_start_wherever_it_stands() {
             if registered {
                 (home, _) = home.start().stop();
             }
-            let refused = home.config(text_of_file).try_start().err().expect("it is wrong");
+            let refused = home.config(text_of_file).try_start().err().expect("startup should fail");
             assert_eq!(refused.status.code(), Some(1), "{}", refused.log);
             assert!(refused.log.contains(place), "{place:?} is not in {}", refused.log);
             let why = if *place == listing.0 { "lister" } else { "at /minutes: " };
@@ -68,7 +69,7 @@ fn a_wrong_configuration_refuses_the_start_wherever_it_stands() {
             assert!(said.contains(place) && said.contains(why), "{place:?} is not in {said}");
         }
     }
-    // All of it at once, with what is wrong with the file itself.
+    // Extension errors are reported together with errors in the file itself.
     let home = Home::new();
     home.drop_file("late.wasm", &late);
     let all = format!("[limits]\nconnections = 0\n{}{}", of_extension("{ minutes = 5 }"), of_binding(WRONG));
@@ -79,7 +80,7 @@ fn a_wrong_configuration_refuses_the_start_wherever_it_stands() {
 }
 
 #[test]
-fn an_extension_that_cannot_be_opened_is_no_fault_of_the_file() {
+fn damaged_artifact_does_not_fail_startup() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let weir = Home::new().config(&of_binding("{ minutes = 5 }")).start();
     assert_eq!(weir.register(CLASS, &late).status, 201);
@@ -95,7 +96,7 @@ fn an_extension_that_cannot_be_opened_is_no_fault_of_the_file() {
 }
 
 #[test]
-fn what_the_file_grants_is_shown_with_the_extension() {
+fn extension_show_lists_grants() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     for (grants, is_granted) in [("[]", false), ("[\"clock\"]", true)] {
         let weir = Home::new().config(&format!("[extensions.\"{CLASS}\"]\ngrants = {grants}\n")).start();
@@ -106,7 +107,7 @@ fn what_the_file_grants_is_shown_with_the_extension() {
     }
 }
 
-/// Every file below a folder, with what is in it.
+/// Reads every file under a directory, keyed by path.
 fn contents(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -121,13 +122,13 @@ fn contents(folder: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn a_check_says_what_it_stands_on_and_leaves_everything_as_it_is() {
+fn config_check_reports_its_sources_and_changes_nothing() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let weir = Home::new().start();
     assert_eq!(weir.register(CLASS, &late).status, 201);
     let home = weir.home();
     home.drop_file("page.wasm", b"<html>");
-    // Compiled code comes and goes beside them.
+    // The compile cache is excluded because it changes in the background.
     let kept = || {
         let of = |name: &str| contents(&home.data().join("extensions").join(name));
         [of("registrations"), of("artifacts"), contents(&home.plugins())]
@@ -137,7 +138,7 @@ fn a_check_says_what_it_stands_on_and_leaves_everything_as_it_is() {
         "{}[[bindings]]\ntopic = \"flights\"\nsubscription = \"s\"\nfilters = [\"demo.None\"]\n",
         of_binding("{ minutes = 5 }")
     );
-    // On the folders of a weir that runs.
+    // Check against the directories of a running weir.
     let output = check(&weir, home, &right, &[]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let said = text(&output.stdout);
@@ -166,7 +167,7 @@ fn a_check_says_what_it_stands_on_and_leaves_everything_as_it_is() {
     let names = |found: &[BTreeMap<String, Vec<u8>>]| {
         found.iter().flat_map(BTreeMap::keys).cloned().collect::<Vec<_>>()
     };
-    assert!(before == after, "{:?} and then {:?}", names(&before), names(&after));
+    assert!(before == after, "files changed from {:?} to {:?}", names(&before), names(&after));
 
     let said = check(&weir, &Home::new(), &right, &[]);
     assert_eq!(said.status.code(), Some(0), "before the first start: {said:?}");
@@ -174,7 +175,7 @@ fn a_check_says_what_it_stands_on_and_leaves_everything_as_it_is() {
 }
 
 #[test]
-fn what_is_wrong_is_told_to_programs_one_by_one() {
+fn config_check_lists_each_error_in_json() {
     let weir = Home::new().start();
     let output = check(&weir, weir.home(), "[limits]\nconnections = 0\nkeepalive = 5\n", &["-o", "json"]);
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(1), String::new()), "{output:?}");
@@ -189,7 +190,7 @@ fn what_is_wrong_is_told_to_programs_one_by_one() {
 }
 
 #[test]
-fn a_variable_that_is_almost_one_of_weirs_is_refused_with_the_one_that_was_meant() {
+fn misspelled_environment_variable_gets_a_suggestion() {
     let weir = Home::new().start();
     let refused = weir.command_in(&[("WEIR_LISTN_PULSAR", "127.0.0.1:0")], &["serve"]);
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
@@ -198,13 +199,13 @@ fn a_variable_that_is_almost_one_of_weirs_is_refused_with_the_one_that_was_meant
         weir.command_in(&[("WEIR_ULR", "http://127.0.0.1:1")], &["topic", "list", "public/default"]);
     assert_eq!((refused.status.code(), text(&refused.stdout)), (Some(1), String::new()), "{refused:?}");
     assert!(text(&refused.stderr).contains("WEIR_ULR is no variable of weir's; did you mean WEIR_URL?"));
-    // What Kubernetes sets for a service called weir.
+    // Kubernetes sets this variable for a service named weir.
     let fine = weir.command_in(&[("WEIR_SERVICE_PORT", "6650")], &["topic", "list", "public/default"]);
     assert_eq!(fine.status.code(), Some(0), "{fine:?}");
 }
 
 #[test]
-fn the_limits_in_force_are_shown_with_the_extension() {
+fn extension_status_shows_active_limits() {
     const CLASS: &str = "demo.Limited";
     let weir = Home::new()
         .config(&format!("[extensions.\"{CLASS}\"]\ndeadline = \"200ms\"\nmemory = \"8MiB\"\n"))
@@ -215,7 +216,7 @@ fn the_limits_in_force_are_shown_with_the_extension() {
 }
 
 #[test]
-fn a_version_that_refuses_the_configuration_of_a_binding_is_forced_with_a_warning() {
+fn forcing_version_that_rejects_binding_config_logs_warning() {
     const CLASS: &str = "demo.Choosy";
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
@@ -227,6 +228,6 @@ fn a_version_that_refuses_the_configuration_of_a_binding_is_forced_with_a_warnin
         let is_it = |line: &String| {
             ["WARN", "configuration of a binding", "minutes"].iter().all(|it| line.contains(it))
         };
-        weir.log().into_iter().find(is_it).ok_or("there is none")
+        weir.log().into_iter().find(is_it).ok_or("no warning was logged")
     });
 }

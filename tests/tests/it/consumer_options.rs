@@ -1,5 +1,5 @@
-//! What consumers and operators can ask of a subscription: cursor positions within batches, encrypted and binary
-//! properties under a filter, and statistics.
+//! Subscription features for consumers and operators: cursor positions within batches, filtering of encrypted
+//! messages and binary properties, and statistics.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, entry_of, kind};

@@ -1,5 +1,5 @@
-//! The ways in which an artifact can be bad, by both doors: each gets its own sentence, and the good one
-//! that is in force stays.
+//! Invalid artifacts, both uploaded and placed in the plugin directory. Each fault has its own error message,
+//! and the valid version stays active.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use crate::files::Probe;
 
 const CLASS: &str = "demo.Swap";
 
-/// The good component and the good library.
+/// Returns a valid component and a valid native library.
 fn good() -> Option<(Vec<u8>, Vec<u8>)> {
     Some((artifacts::read("odd", Form::Component)?, artifacts::read("odd", Form::Native)?))
 }
@@ -25,48 +25,48 @@ fn start(component: &[u8]) -> Weir {
     weir
 }
 
-/// Every sentence is there, and is said of one fault only.
+/// Asserts that each fault has a distinct error message of reasonable length.
 #[track_caller]
 fn check_sentences(sentences: &BTreeMap<&str, String>) {
     for (fault, sentence) in sentences {
-        assert!(sentence.len() > 10, "{fault}: {sentence:?} says nothing");
-        assert!(sentence.len() < 1000, "{fault}: {} bytes are no sentence: {sentence}", sentence.len());
+        assert!(sentence.len() > 10, "{fault}: the message {sentence:?} is too short");
+        assert!(sentence.len() < 1000, "{fault}: the message is too long ({} bytes): {sentence}", sentence.len());
         for (other, said) in sentences {
-            assert!(fault == other || sentence != said, "{fault} and {other} are both told {sentence:?}");
+            assert!(fault == other || sentence != said, "{fault} and {other} have the same message {sentence:?}");
         }
     }
 }
 
 #[test]
-fn a_bad_upload_is_refused_with_its_own_sentence() {
+fn each_invalid_upload_has_its_own_error() {
     let Some((component, library)) = good() else { return };
     let weir = start(&component);
     let mut sentences = BTreeMap::new();
     for (fault, artifact) in artifacts::bad(CLASS, &component, &library) {
         let answer = weir.register(CLASS, &artifact);
         assert!([415, 422].contains(&answer.status), "{fault}: {answer}");
-        // Of a library it is enough to say that it may not come this way.
+        // All native library uploads get the same error, which is checked below.
         if fault != "for another CPU" {
             sentences.insert(fault, answer.reason());
         }
-        assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)), "after one {fault}");
+        assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)), "after uploading: {fault}");
     }
     let answer = weir.register(CLASS, &library);
-    assert_eq!(answer.status, 415, "a native library never enters over a socket: {answer}");
+    assert_eq!(answer.status, 415, "native libraries must never be accepted over the network: {answer}");
     sentences.insert("a native library", answer.reason());
     let answer = weir.register(CLASS, &vec![0; 9 << 20]);
     assert_eq!(answer.status, 413, "{answer}");
     sentences.insert("too large", answer.reason());
     check_sentences(&sentences);
     assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)));
-    assert_eq!(Probe::new(&weir).accepted(), 1, "the good one goes on filtering");
+    assert_eq!(Probe::new(&weir).accepted(), 1, "the valid version should keep filtering");
     let kept = std::fs::read_dir(weir.home().data().join("extensions/artifacts")).unwrap();
-    assert_eq!(kept.count(), 1, "nothing is left of what was refused");
+    assert_eq!(kept.count(), 1, "rejected artifacts should not be stored");
 }
 
-/// What was expected, and what was found: at the door, not with the first message.
+/// The error states what was expected and what was found, at registration rather than on the first message.
 #[test]
-fn what_does_not_fit_is_refused_at_the_door() {
+fn incompatible_artifact_is_rejected_at_registration() {
     const LISTER: &str = "demo.AnyLister";
     const NEXT: &str = "demo.NextMinor";
     let (Some((component, _)), Some(lister)) = (good(), artifacts::read("any-lister", Form::Component))
@@ -74,7 +74,7 @@ fn what_does_not_fit_is_refused_at_the_door() {
         return;
     };
     let weir = start(&component);
-    // Bound before it is there.
+    // Bind the class as a filter before it is registered.
     weir.bind("persistent://public/default/t", "s", LISTER, &Value::Null, "withhold");
     for (class, artifact, sentence) in [
         (LISTER, &lister, "demo.AnyLister is in use as a filter, the artifact is a lister"),
@@ -89,7 +89,7 @@ fn what_does_not_fit_is_refused_at_the_door() {
         assert!(refused.reason().contains(sentence), "{refused}");
     }
     assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)));
-    // One of the next minor of the contract fits.
+    // An artifact of the next minor contract version is compatible.
     for form in [Form::Native, Form::Component] {
         let Some(next) = artifacts::read("next-minor", form) else { return };
         match form {
@@ -101,19 +101,20 @@ fn what_does_not_fit_is_refused_at_the_door() {
 }
 
 #[test]
-fn an_upload_too_large_is_refused_from_its_announced_length() {
+fn oversized_upload_is_rejected_by_content_length() {
     let Some((component, _)) = good() else { return };
     let weir = start(&component);
     let path = format!("/weir/v1/extensions/{CLASS}");
-    // The announced gigabytes never come, and are not waited for.
+    // The announced body is never sent, and the server must not wait for it.
     let stream = http::send_head(weir.admin, "PUT", &path, &[("Content-Length", "9000000000")]).unwrap();
     let answer = http::read_answer(stream).unwrap();
     assert_eq!(answer.status, 413, "{answer}");
 }
 
-/// Whoever still sends when a server closes the connection never sees why: what nobody wants is read all the same.
+/// A client that is still sending when the server closes the connection misses the error, so the server
+/// drains the rejected body.
 #[test]
-fn a_refusal_reaches_whoever_is_still_sending() {
+fn rejection_reaches_client_that_is_still_sending() {
     let weir = Home::new().set("plugins.max-artifact-size=64KiB").set("listen.token=secret").start();
     let large = vec![0; 32 << 20];
     let path = format!("/weir/v1/extensions/{CLASS}");
@@ -129,7 +130,7 @@ fn a_refusal_reaches_whoever_is_still_sending() {
 }
 
 #[test]
-fn a_bad_file_is_refused_with_its_own_sentence() {
+fn each_invalid_file_has_its_own_error() {
     let Some((component, library)) = good() else { return };
     let weir = start(&component);
     let mut faults = artifacts::bad(CLASS, &component, &library);
@@ -138,7 +139,7 @@ fn a_bad_file_is_refused_with_its_own_sentence() {
         weir.home().drop_file(&file_name(fault), artifact);
     }
     let mut sentences = BTreeMap::new();
-    wait::until("all bad files to be refused", || {
+    wait::until("all invalid files to be rejected", || {
         let refused = weir.get("/weir/v1/refused");
         let refused = refused.as_array().cloned().unwrap_or_default();
         for (fault, _) in &faults {
@@ -152,7 +153,7 @@ fn a_bad_file_is_refused_with_its_own_sentence() {
     });
     check_sentences(&sentences);
     assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&component)));
-    assert_eq!(Probe::new(&weir).accepted(), 1, "the good one goes on filtering");
+    assert_eq!(Probe::new(&weir).accepted(), 1, "the valid version should keep filtering");
 }
 
 fn file_name(fault: &str) -> String {
@@ -161,11 +162,11 @@ fn file_name(fault: &str) -> String {
 }
 
 #[test]
-fn a_good_file_under_the_name_of_a_bad_one_is_taken() {
+fn valid_file_replacing_invalid_one_is_loaded() {
     let Some((component, _)) = good() else { return };
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().drop_file("swap.wasm", &component[..component.len() / 2]);
-    wait::until("the half file to be refused", || match weir.get("/weir/v1/refused").as_array() {
+    wait::until("the truncated file to be rejected", || match weir.get("/weir/v1/refused").as_array() {
         Some(refused) if !refused.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -176,7 +177,7 @@ fn a_good_file_under_the_name_of_a_bad_one_is_taken() {
 }
 
 #[test]
-fn a_checksum_that_does_not_fit_is_refused() {
+fn checksum_mismatch_is_rejected() {
     let Some((component, _)) = good() else { return };
     let weir = Home::new().start();
     let put = |crc32: &str| {
@@ -192,7 +193,7 @@ fn a_checksum_that_does_not_fit_is_refused() {
 }
 
 #[test]
-fn another_class_than_its_own_is_refused() {
+fn class_name_mismatch_is_rejected() {
     let Some((component, _)) = good() else { return };
     let weir = Home::new().start();
     let refused = weir.register("demo.Other", &component);

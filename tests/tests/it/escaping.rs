@@ -1,4 +1,4 @@
-//! Names and properties stay text in metrics, tables, errors and logs.
+//! Escaping of names and properties in metrics, tables, errors and logs.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ fn produce(weir: &Weir) {
     assert!(producer.end().status.success());
 }
 
-/// Has the stock client receive one filtered message on that subscription.
+/// Subscribes with the stock client and receives one filtered message.
 fn subscribe(weir: &Weir) -> Option<Script> {
     weir.bind(TOPIC, SUBSCRIPTION, "weir.Sql92", &json!({ "expression": "a > 1" }), "withhold");
     let property = format!("{SUBSCRIPTION}={SUBSCRIPTION}");
@@ -37,7 +37,7 @@ fn check_inert(text: &str) {
 }
 
 #[test]
-fn metrics_pass_promtool_and_keep_the_names() {
+fn metrics_pass_promtool_and_preserve_names() {
     let promtool = weir_tests::target().join("tools/bin/promtool");
     if !weir_tests::is_there(&promtool, "promtool") {
         return;
@@ -58,7 +58,7 @@ fn metrics_pass_promtool_and_keep_the_names() {
     );
     let scraped = python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)]).unwrap().rest();
     for name in scraped.iter().filter_map(|line| line["sample"].as_str()) {
-        assert!(name != "forged" && classic.contains(&format!("\n{name}")), "both formats have {name}");
+        assert!(name != "forged" && classic.contains(&format!("\n{name}")), "{name} should be in both formats");
     }
     let accepted =
         scraped.iter().find(|line| line["sample"] == "pulsar_subscription_filter_accepted_msg_count");
@@ -67,7 +67,7 @@ fn metrics_pass_promtool_and_keep_the_names() {
 }
 
 #[test]
-fn commands_and_logs_print_names_as_text() {
+fn commands_and_logs_escape_names() {
     for format in ["text", "json"] {
         let weir = Home::new().set(&format!("log.format={format}")).set("log.filter=warn,weir=debug").start();
         let Some(_consumer) = subscribe(&weir) else { return };
@@ -79,7 +79,7 @@ fn commands_and_logs_print_names_as_text() {
             (&["message", "why", TOPIC, "0:0", "-s", SUBSCRIPTION], ESCAPED),
             (&["topic", "stats", &format!("a/{SUBSCRIPTION}")], ESCAPED),
             (&["topic", "stats", &format!("--{SUBSCRIPTION}")], ESCAPED),
-            // The subscription is exclusive, so this is refused.
+            // The subscription is exclusive, so this is rejected.
             (&["consume", TOPIC, "-s", SUBSCRIPTION], "weir: "),
             (&["message", "why", TOPIC, "0:0", "-s", &format!("no {SUBSCRIPTION}")], "forged"),
             (&["filter", "bind", "--topic", TOPIC, "-s", SUBSCRIPTION, "demo.None", "--force"], ESCAPED),
@@ -95,7 +95,7 @@ fn commands_and_logs_print_names_as_text() {
         // The missing class pauses the subscription, which is logged.
         produce(&weir);
         let log = wait::until("the name to be logged", || {
-            Some(weir.log()).filter(|log| log.iter().any(|line| line.contains("forged"))).ok_or("it is not")
+            Some(weir.log()).filter(|log| log.iter().any(|line| line.contains("forged"))).ok_or("not logged yet")
         });
         check_inert(&log.join("\n"));
         assert!(format == "text" || log.iter().all(|line| serde_json::from_str::<Value>(line).is_ok()));

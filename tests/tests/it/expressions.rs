@@ -1,5 +1,5 @@
-//! RocketMQ's filters on Pulsar subscriptions: `weir.Tag` and `weir.Sql92`, bound by class name, alone, in a chain
-//! of both, and with a component between, seen by the stock Python client.
+//! RocketMQ's filters `weir.Tag` and `weir.Sql92` on Pulsar subscriptions, tested with the stock Python
+//! client: alone, chained, and chained with a component.
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
@@ -8,8 +8,8 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/orders";
 
-/// A message's number is its payload: tag and amount follow from it. Every seventh has no amount, and that of
-/// every fifth is no number.
+/// Derives a message's tag and amount from its number, which is also its payload. Every seventh message has
+/// no amount, and every fifth has a non-numeric one.
 fn properties(n: u64) -> Value {
     let tag = ["Aa", "BB", "中文"][(n % 3) as usize];
     match n {
@@ -38,11 +38,11 @@ fn sql92(expression: &str) -> Value {
     json!({ "class": "weir.Sql92", "config": { "expression": expression } })
 }
 
-/// The consumer sees exactly the numbers wanted, and nothing is left for it.
+/// Asserts that the consumer receives exactly the wanted numbers and that no backlog remains.
 #[track_caller]
 fn check(weir: &Weir, subscription: &str, wanted: impl Fn(u64) -> bool) {
     let expected: Vec<u64> = (0..200).filter(|n| wanted(*n)).collect();
-    assert!(!expected.is_empty() && expected.len() < 200, "it shows something");
+    assert!(!expected.is_empty() && expected.len() < 200, "the filter should pass some messages but not all");
     let arguments =
         [&weir.service_url(), TOPIC, subscription, "--count", &expected.len().to_string()].map(str::to_owned);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -55,7 +55,7 @@ fn check(weir: &Weir, subscription: &str, wanted: impl Fn(u64) -> bool) {
 }
 
 #[test]
-fn tags_and_conditions_decide_what_a_subscription_gets() {
+fn tag_and_sql92_filters_select_messages() {
     let Some(_) = python::interpreter() else { return };
     let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
     let weir = Home::new().start();
@@ -80,13 +80,13 @@ fn tags_and_conditions_decide_what_a_subscription_gets() {
     check(&weir, "both", |n| n % 3 == 1 && amount(n).is_some_and(|amount| (10..=150).contains(&amount)));
     check(&weir, "chain", |n| n % 3 == 0 && n % 2 == 0 && amount(n).is_some_and(|amount| amount < 100));
     for class in ["weir.Tag", "weir.Sql92"] {
-        let counts = weir.extension(class).expect("it is listed")["counts"].clone();
+        let counts = weir.extension(class).expect("the class is registered")["counts"].clone();
         assert!(counts["rejected"].as_u64() > Some(0) && counts["broke"] == 0, "{class}: {counts}");
     }
 }
 
 #[test]
-fn an_expression_that_cannot_be_used_is_refused_and_the_one_before_stays() {
+fn invalid_expression_is_rejected_and_binding_is_unchanged() {
     let weir = Home::new().start();
     bind(&weir, "s", &json!([sql92("amount > 3")]));
     for (filter, reason) in [

@@ -1,5 +1,5 @@
-//! An extension that breaks: the policy decides about the message that breaks it, and about no other; one
-//! that is missing pauses its subscription and loses nothing.
+//! Filter failures. The failure policy applies only to the message on which the filter fails. A missing
+//! filter pauses its subscription without losing messages.
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
@@ -13,7 +13,7 @@ const TOPIC: &str = "persistent://public/default/failing";
 const SHORT: &str = "public/default/failing";
 const MESSAGES: usize = 24;
 
-/// What the messages tell the filter to do, by their number; all others are accepted.
+/// Message numbers and the failure that each triggers. All other messages are accepted.
 const OFFENDERS: [(usize, &str); 7] = [
     (3, "error"),
     (6, "sleep"),
@@ -48,14 +48,14 @@ impl Client {
         self.sent += 1;
     }
 
-    /// The numbers of the next messages, each acknowledged.
+    /// Receives and acknowledges `count` messages and returns their numbers.
     fn receive(&mut self, count: usize) -> Vec<usize> {
         let mut numbers = Vec::new();
         while numbers.len() < count {
             let message = self.connection.read_kind(kind::MESSAGE);
             let text = String::from_utf8_lossy(&message.entry).into_owned();
             numbers.push(text.rsplit('#').next().and_then(|number| number.parse().ok()).unwrap());
-            let id = message.body.message(2).expect("a message has a position");
+            let id = message.body.message(2).expect("the message has an ID");
             let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
             self.connection.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
         }
@@ -65,13 +65,14 @@ impl Client {
 
 fn start() -> Option<Weir> {
     let filter = artifacts::read("misbehaving", Form::Component)?;
-    // Some of them use it up, one by one.
+    // Several of the failing messages use up the whole deadline, one after another.
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=250ms")).start();
     let _ = weir.register(CLASS, &filter).ok();
     Some(weir)
 }
 
-/// Publishes with offenders among the messages and checks how many arrive, what is left, and what is said.
+/// Publishes a mix of failing and normal messages, then checks the deliveries, the backlog, the counter and
+/// the log.
 fn check_policy(policy: &str, offenders_arrive: bool, left: u64, counter: &str) -> Option<()> {
     let weir = start()?;
     weir.bind(TOPIC, "s", CLASS, &json!({}), policy);
@@ -84,7 +85,7 @@ fn check_policy(policy: &str, offenders_arrive: bool, left: u64, counter: &str) 
     let is_offender = |number: &usize| OFFENDERS.iter().any(|(offender, _)| offender == number);
     let expected: Vec<usize> =
         (0..MESSAGES).filter(|number| offenders_arrive || !is_offender(number)).collect();
-    assert_eq!(client.receive(expected.len()), expected, "{policy}: the others arrive in order");
+    assert_eq!(client.receive(expected.len()), expected, "{policy}: messages should arrive in order");
     weir.wait_for_backlog(SHORT, "s", left);
     let stats = weir.stats(SHORT);
     let subscription = &stats["subscriptions"]["s"];
@@ -94,57 +95,57 @@ fn check_policy(policy: &str, offenders_arrive: bool, left: u64, counter: &str) 
         let names = |line: &&String| {
             line.contains("a message broke a filter") && named.iter().all(|part| line.contains(part))
         };
-        // What is written may not have been read yet.
-        wait::until(&format!("{number} to be named"), || match weir.log() {
+        // The harness may not have read the log line yet.
+        wait::until(&format!("message {number} to be logged"), || match weir.log() {
             log if log.iter().any(|line| names(&line)) => Ok(()),
             log => Err(log.join("\n")),
         });
     }
-    // It has done no harm: the next one is judged as before.
+    // The failures have no lasting effect: the next message is evaluated normally.
     client.publish("accept");
     assert_eq!(client.receive(1), [MESSAGES]);
     Some(())
 }
 
 #[test]
-fn deliver_lets_through_what_breaks_the_filter() {
+fn deliver_policy_delivers_failed_messages() {
     let _skipped = check_policy("deliver", true, 0, "filterBrokeDeliveredMsgCount");
 }
 
 #[test]
-fn withhold_keeps_what_breaks_the_filter() {
+fn withhold_policy_retains_failed_messages() {
     let _skipped = check_policy("withhold", false, OFFENDERS.len() as u64, "filterBrokeWithheldMsgCount");
 }
 
 #[test]
-fn discard_acknowledges_what_breaks_the_filter() {
+fn discard_policy_acknowledges_failed_messages() {
     let _skipped = check_policy("discard", false, 0, "filterBrokeDiscardedMsgCount");
 }
 
 #[test]
-fn a_message_that_is_withheld_counts_once_and_says_why() {
+fn withheld_message_counts_once_and_reports_reason() {
     let Some(weir) = start() else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let mut client = Client::new(&weir);
     client.publish("error");
     client.publish("accept");
     assert_eq!(client.receive(1), [1]);
-    let tried_again = wait::until("it to be tried again", || {
+    let tried_again = wait::until("the message to be retried", || {
         let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
         if stats["filterWithheldAttemptCount"].as_u64() >= Some(2) { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(tried_again["filterBrokeWithheldMsgCount"], 1, "{tried_again}");
     assert_eq!(tried_again["withheldMsgNow"], 1, "{tried_again}");
     let why = tried_again["filterLastFailure"].as_str().unwrap();
-    assert!(why.contains(CLASS) && why.contains("told to"), "in the filter's own words: {why}");
+    assert!(why.contains(CLASS) && why.contains("told to"), "the reason should quote the filter's error: {why}");
     let table = weir.command(&["topic", "stats", TOPIC]);
     let table = String::from_utf8_lossy(&table.stdout).into_owned();
     assert!(table.contains("WITHHELD"), "{table}");
 }
 
-/// Three of a thousand break a filter that another subscription and another topic have, too.
+/// Three of 1,000 messages make a filter fail that another subscription and another topic also use.
 #[test]
-fn what_breaks_a_filter_for_one_subscription_concerns_no_other() {
+fn failure_policies_are_isolated_per_subscription() {
     const OTHER: &str = "persistent://public/default/other";
     let Some(weir) = start() else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
@@ -169,9 +170,9 @@ fn what_breaks_a_filter_for_one_subscription_concerns_no_other() {
     assert_eq!(broke.map(|name| stats["all"][name].as_u64().unwrap()), [0, 3], "{stats}");
 }
 
-/// Each holds a judging thread for its deadline, and there are two of those.
+/// Each loop occupies one of the two filter workers until its deadline.
 #[test]
-fn twenty_endless_loops_at_once_are_cut_and_others_go_on() {
+fn concurrent_endless_loops_are_interrupted_while_others_continue() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().set("limits.judging-threads=2").start();
     let _ = weir.register(CLASS, &filter).ok();
@@ -191,13 +192,14 @@ fn twenty_endless_loops_at_once_are_cut_and_others_go_on() {
     }
     for client in &mut offenders {
         client.publish("accept");
-        assert_eq!(client.receive(1), [1], "the next one is judged as before");
+        assert_eq!(client.receive(1), [1], "the next message should be evaluated normally");
     }
 }
 
-/// What was withheld does not wait out its pause once others judge it, or none.
+/// A withheld message is retried immediately, without waiting for its backoff, when its filter is replaced or
+/// unbound.
 #[test]
-fn what_was_withheld_comes_when_its_filter_is_unbound_or_replaced() {
+fn withheld_message_is_retried_when_filter_changes() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir =
         Home::new().set("broker.withhold-first-pause=1h").set("broker.withhold-longest-pause=1h").start();
@@ -219,7 +221,7 @@ fn what_was_withheld_comes_when_its_filter_is_unbound_or_replaced() {
 }
 
 #[test]
-fn an_encrypted_backlog_is_not_discarded() {
+fn encrypted_messages_are_not_discarded() {
     let Some(weir) = start() else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "discard");
     let mut client = Client::new(&weir);
@@ -231,20 +233,20 @@ fn an_encrypted_backlog_is_not_discarded() {
         client.sent += 1;
     }
     client.publish("accept");
-    assert_eq!(client.receive(2), [0, 4], "those that can be read");
-    let stats = wait::until("the others to be withheld", || {
+    assert_eq!(client.receive(2), [0, 4], "the unencrypted messages should arrive");
+    let stats = wait::until("the encrypted messages to be withheld", || {
         let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
         if stats["withheldMsgNow"] == 3 { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(stats["filterBrokeDiscardedMsgCount"], 0, "{stats}");
     assert!(stats["filterLastFailure"].as_str().unwrap().contains("encrypted"), "{stats}");
-    // A client that has the key gets them, once they are not to be filtered.
+    // With the `deliver` policy, they reach the client, which has the key.
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
     assert_eq!(client.receive(3), [1, 2, 3]);
 }
 
 #[test]
-fn what_a_stock_client_encrypts_is_passed_by_policy() {
+fn messages_encrypted_by_stock_client_follow_failure_policy() {
     let Some(weir) = start() else { return };
     let Some(mut client) = stock::Client::Java("4.2.4").start(&weir.service_url()) else { return };
     let mut ask = |line: &str| client.ask(line).unwrap().unwrap();
@@ -255,7 +257,7 @@ fn what_a_stock_client_encrypts_is_passed_by_policy() {
         ask(&format!("send\tas=producer\tpayload={payload}\t.do=reject"));
     }
     ask("flush\tas=producer");
-    wait::until("them to be withheld", || {
+    wait::until("the messages to be withheld", || {
         let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
         if stats["withheldMsgNow"] == 3 { Ok(()) } else { Err(stats) }
     });
@@ -268,30 +270,30 @@ fn what_a_stock_client_encrypts_is_passed_by_policy() {
 }
 
 #[test]
-fn a_filter_that_is_gone_pauses_its_subscription_and_loses_nothing() {
+fn missing_filter_pauses_subscription_without_loss() {
     let Some(weir) = start() else { return };
     let filter = artifacts::read("misbehaving", Form::Component).unwrap();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let path = format!("/weir/v1/extensions/{CLASS}");
-    assert_eq!(weir.call("DELETE", &path, b"").status, 409, "it is bound");
+    assert_eq!(weir.call("DELETE", &path, b"").status, 409, "a bound class should not be removable");
     let _ = weir.call("DELETE", &format!("{path}?force=true"), b"").ok();
     let mut client = Client::new(&weir);
     for _ in 0..5 {
         client.publish("accept");
     }
-    // It is known before any of them is there.
+    // The pause is reported before any message is stored.
     let paused = weir.stats(SHORT)["subscriptions"]["s"]["paused"].clone();
     let stored = || weir.stats(SHORT)["msgInCounter"].as_u64().unwrap();
-    wait::until("all to be stored", || if stored() == 5 { Ok(()) } else { Err(stored()) });
-    assert!(paused.to_string().contains(CLASS), "it says which class: {paused}");
-    assert_eq!(weir.backlog(SHORT, "s"), 5, "nothing is acknowledged meanwhile");
+    wait::until("all messages to be stored", || if stored() == 5 { Ok(()) } else { Err(stored()) });
+    assert!(paused.to_string().contains(CLASS), "the reason should name the class: {paused}");
+    assert_eq!(weir.backlog(SHORT, "s"), 5, "nothing should be acknowledged during the pause");
     let _ = weir.register(CLASS, &filter).ok();
     assert_eq!(client.receive(5), [0, 1, 2, 3, 4]);
 }
 
-/// Nobody has to be connected, and nothing to be sent, for it to be known.
+/// The pause is reported even with no consumer connected and no message published.
 #[test]
-fn a_pause_is_told_and_ends_without_a_consumer() {
+fn pause_is_reported_and_cleared_without_consumer() {
     let Some(artifact) = artifacts::read("odd", Form::Component) else { return };
     let weir = Home::new().start();
     let _ = weir.register("demo.Swap", &artifact).ok();
@@ -299,7 +301,7 @@ fn a_pause_is_told_and_ends_without_a_consumer() {
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 1).kind, kind::SUCCESS);
     connection.shut();
-    wait::until("the consumer to be gone", || match weir.metric("weir_consumers") {
+    wait::until("the consumer to disconnect", || match weir.metric("weir_consumers") {
         0 => Ok(()),
         other => Err(other),
     });

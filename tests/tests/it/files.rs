@@ -1,4 +1,4 @@
-//! The drop folder: each new content is taken once, and what is reported is what runs.
+//! The plugin directory. Each new file content is loaded once, and the reported version is the one that runs.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -13,7 +13,7 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Swap";
 const TOPIC: &str = "persistent://public/default/files";
 
-/// Publishes 1 and 2 and sees which of them the version in force lets through.
+/// Identifies the active version by publishing 1 and 2 and observing which of them is delivered.
 pub(crate) struct Probe {
     connection: Connection,
     sequence: u64,
@@ -29,7 +29,7 @@ impl Probe {
         Self { connection, sequence: 0 }
     }
 
-    /// The number that is let through.
+    /// Returns the number that passes the filter.
     #[track_caller]
     pub(crate) fn accepted(&mut self) -> u8 {
         for n in ["1", "2"] {
@@ -39,7 +39,7 @@ impl Probe {
             self.sequence += 1;
         }
         let message = self.connection.read_kind(kind::MESSAGE);
-        let id = message.body.message(2).expect("a message has a position");
+        let id = message.body.message(2).expect("the message has an ID");
         let (ledger, entry) = (id.int(1).unwrap(), id.int(2).unwrap());
         let ack = Fields::new().int(1, ledger).int(2, entry).done();
         self.connection.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, ack));
@@ -51,7 +51,7 @@ fn home() -> Home {
     Home::new().set("plugins.poll=100ms").patient_with("demo.Swap")
 }
 
-/// How a new content gets to its name.
+/// How a file's content is replaced.
 #[derive(Clone, Copy, Debug)]
 enum How {
     RenamedOver,
@@ -83,7 +83,7 @@ fn check_replacing(form: Form) {
             How::CopiedOver => fs::write(&path, artifact).unwrap(),
             How::DeletedBefore => {
                 fs::remove_file(&path).unwrap();
-                wait::until("the extension to be withdrawn", || match weir.in_force(CLASS) {
+                wait::until("the extension to be unregistered", || match weir.in_force(CLASS) {
                     None => Ok(()),
                     Some(crc32) => Err(crc32),
                 });
@@ -91,28 +91,28 @@ fn check_replacing(form: Form) {
             }
         }
         weir.wait_in_force(CLASS, artifact);
-        assert_eq!(probe.accepted(), accepted, "{how:?}: what runs is what is reported");
+        assert_eq!(probe.accepted(), accepted, "{how:?}: the reported version should be the one that runs");
     }
 }
 
 #[test]
-fn a_component_is_replaced_by_each_new_content() {
+fn component_reloads_when_file_changes() {
     check_replacing(Form::Component);
 }
 
 #[test]
-fn a_library_is_replaced_by_each_new_content() {
+fn library_reloads_when_file_changes() {
     check_replacing(Form::Native);
 }
 
 #[test]
-fn size_and_time_say_nothing_about_content() {
+fn change_is_detected_despite_equal_size_and_mtime() {
     let (Some(mut odd), Some(mut even)) =
         (artifacts::read("odd", Form::Native), artifacts::read("even", Form::Native))
     else {
         return;
     };
-    // A library may have bytes behind its end.
+    // A library tolerates trailing bytes.
     let size = odd.len().max(even.len());
     odd.resize(size, 0);
     even.resize(size, 0);
@@ -142,7 +142,7 @@ fn size_and_time_say_nothing_about_content() {
     }
 }
 
-/// A new version is copied over the live one, slowly: the old one judges until it is whole.
+/// Slowly copies a new version over the active one. The old version stays active until the copy is complete.
 fn check_slow_copy(form: Form) {
     let (Some(odd), Some(even)) = (artifacts::read("odd", form), artifacts::read("even", form)) else {
         return;
@@ -160,14 +160,14 @@ fn check_slow_copy(form: Form) {
     for (n, piece) in first.iter().enumerate() {
         copy.write_all(piece).unwrap();
         if n == 3 || n == 4 {
-            // It stops twice on its way, for as long as it takes until somebody looks.
+            // Pause twice during the copy, each time until weir has scanned the partial file.
             let cut = format!("it is cut: it ends at byte {}", (n + 1) * piece.len());
-            wait::until("half a file to be refused", || match weir.get("/weir/v1/refused").as_array() {
+            wait::until("the partial file to be rejected", || match weir.get("/weir/v1/refused").as_array() {
                 Some(refused) if refused.iter().any(|file| file.to_string().contains(&cut)) => Ok(()),
                 other => Err(format!("{other:?}")),
             });
         }
-        assert_eq!(probe.accepted(), 1, "{n}: the old version judges");
+        assert_eq!(probe.accepted(), 1, "{n}: the old version should stay active");
         assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&odd)));
     }
     copy.write_all(last).unwrap();
@@ -177,22 +177,22 @@ fn check_slow_copy(form: Form) {
     let log = weir.log();
     let told = |what| log.iter().filter(|line| line.contains(what)).count();
     assert_eq!(told("file pending until it is whole"), 1, "{log:#?}");
-    assert!(told("file refused") <= 1, "it may have been found empty, and that is all: {log:#?}");
+    assert!(told("file refused") <= 1, "only the empty file may have been logged as rejected: {log:#?}");
 }
 
 #[test]
-fn a_component_that_is_copied_slowly_is_taken_once_it_is_whole() {
+fn slowly_copied_component_loads_when_complete() {
     check_slow_copy(Form::Component);
 }
 
 #[test]
-fn a_library_that_is_copied_slowly_is_taken_once_it_is_whole() {
+fn slowly_copied_library_loads_when_complete() {
     check_slow_copy(Form::Native);
 }
 
-/// One file, one class: what it brought before goes with those bytes, but not from under a binding.
+/// A file provides one class. Changing its class unregisters the previous one, unless that is bound.
 #[test]
-fn a_file_that_brings_another_class_withdraws_the_one_before() {
+fn file_with_new_class_unregisters_previous_class() {
     let (Some(odd), Some(late)) =
         (artifacts::read("odd", Form::Component), artifacts::read("late-flights", Form::Component))
     else {
@@ -203,7 +203,7 @@ fn a_file_that_brings_another_class_withdraws_the_one_before() {
     weir.wait_in_force(CLASS, &odd);
     let _probe = Probe::new(&weir);
     weir.home().drop_file("one.wasm", &late);
-    let refused = wait::until("the file to be refused", || {
+    let refused = wait::until("the file to be rejected", || {
         let refused = weir.get("/weir/v1/refused");
         refused.pointer("/0/reason").and_then(|reason| reason.as_str()).map(str::to_owned).ok_or(refused)
     });
@@ -213,20 +213,20 @@ fn a_file_that_brings_another_class_withdraws_the_one_before() {
     assert!(unbound.status.success(), "{unbound:?}");
     weir.home().drop_file("one.wasm", &late);
     weir.wait_in_force("demo.LateFlights", &late);
-    wait::until("the one before to be withdrawn", || match weir.in_force(CLASS) {
+    wait::until("the previous class to be unregistered", || match weir.in_force(CLASS) {
         None => Ok(()),
         Some(other) => Err(other),
     });
 }
 
 #[test]
-fn leftovers_are_never_loaded() {
+fn temporary_and_hidden_files_are_ignored() {
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let weir = home().start();
     for name in ["swap.wasm~", ".swap.wasm.swp", "swap.wasm.tmp", ".swap.wasm", "#swap.wasm#", "swap.txt"] {
         weir.home().drop_file(name, &odd);
     }
-    // One that is taken, later: then the others have been looked at.
+    // Once a later valid file has been loaded, the others have been scanned too.
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     weir.home().drop_file("late.wasm", &late);
     weir.wait_in_force("demo.LateFlights", &late);
@@ -235,7 +235,7 @@ fn leftovers_are_never_loaded() {
 }
 
 #[test]
-fn a_restart_does_not_undo_an_upload() {
+fn restart_does_not_revert_upload() {
     let (Some(odd), Some(even)) =
         (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
     else {
@@ -253,7 +253,7 @@ fn a_restart_does_not_undo_an_upload() {
 }
 
 #[test]
-fn a_removed_class_comes_back_when_its_file_is_copied_in_again() {
+fn removed_class_reloads_when_file_is_rewritten() {
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let weir = home().start();
     weir.home().drop_file("swap.wasm", &odd);
@@ -261,7 +261,7 @@ fn a_removed_class_comes_back_when_its_file_is_copied_in_again() {
     let removed = weir.command(&["extension", "remove", CLASS]);
     assert_eq!(removed.status.code(), Some(0), "{removed:?}");
     let weir = weir.kill().start();
-    assert_eq!(weir.in_force(CLASS), None, "a restart does not undo a removal");
+    assert_eq!(weir.in_force(CLASS), None, "a restart should not revert a removal");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let line = listed.lines().find(|line| line.starts_with("not in force: ")).expect("the file is listed");
@@ -275,7 +275,7 @@ fn a_removed_class_comes_back_when_its_file_is_copied_in_again() {
 }
 
 #[test]
-fn an_extension_that_waits_for_a_configuration_is_no_error() {
+fn extension_awaiting_config_is_not_logged_as_error() {
     let needy = artifacts::in_need_of_minutes("demo.Needy");
     let weir = home().start();
     weir.home().drop_file("needy.wasm", &needy);
@@ -285,14 +285,14 @@ fn an_extension_that_waits_for_a_configuration_is_no_error() {
     assert_eq!(state, "waits for a configuration: \"minutes\" is a required property");
     let log = weir.log().join("\n");
     assert!(log.contains("extension opened again") && log.contains("waits for a configuration"), "{log}");
-    assert!(!log.contains("ERROR"), "nobody has to act: {log}");
+    assert!(!log.contains("ERROR"), "no operator action is needed: {log}");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-    assert!(listed.contains("weir extension configure demo.Needy"), "it says what to do: {listed}");
+    assert!(listed.contains("weir extension configure demo.Needy"), "the listing should give the remedy: {listed}");
 }
 
 #[test]
-fn a_second_file_of_a_class_in_force_is_refused_and_named() {
+fn second_file_for_active_class_is_rejected() {
     let (Some(odd), Some(even)) =
         (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
     else {
@@ -302,7 +302,7 @@ fn a_second_file_of_a_class_in_force_is_refused_and_named() {
     weir.home().drop_file("first.wasm", &odd);
     weir.wait_in_force(CLASS, &odd);
     weir.home().drop_file("second.wasm", &even);
-    let refused = wait::until("the second file to be refused", || {
+    let refused = wait::until("the second file to be rejected", || {
         let refused = weir.get("/weir/v1/refused");
         match refused.pointer("/0/reason").and_then(|reason| reason.as_str()) {
             Some(reason) => Ok(reason.to_owned()),

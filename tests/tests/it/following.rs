@@ -1,4 +1,5 @@
-//! Topics by pattern, as the stock Java client follows them: told by a watch, and looking once a second.
+//! Pattern subscriptions with the stock Java client, which discovers topics through a watch and by polling
+//! once a second.
 
 use std::collections::BTreeSet;
 use std::io::copy;
@@ -20,7 +21,7 @@ use crate::patterns::{check_successor, create, full, publish};
 
 const JAVA: Client = Client::Java("4.2.4");
 
-/// The payload of a consumer's next message, if one comes in time.
+/// Returns the payload of a consumer's next message, or `None` on a timeout.
 #[track_caller]
 fn next(client: &mut Session, consumer: &str, time: Duration) -> Option<String> {
     let within = time.min(PATIENCE / 2).as_millis();
@@ -39,10 +40,10 @@ fn create_with(weir: &Weir, local: &str, key: &str, value: &str) {
     let _ = weir.put(&path, &json!({ key: value })).ok();
 }
 
-/// An address that stays while weir ends and starts elsewhere.
+/// TCP proxy that provides a stable address while weir restarts on another port.
 struct Door {
     address: SocketAddr,
-    /// `None`: whoever comes is sent away.
+    /// Upstream address. If `None`, new connections are closed.
     to: Arc<Mutex<Option<SocketAddr>>>,
 }
 
@@ -60,7 +61,7 @@ impl Door {
                     [(client.try_clone().unwrap(), weir.try_clone().unwrap()), (weir, client)]
                 {
                     thread::spawn(move || {
-                        // Either end may have gone.
+                        // Either side may have closed already.
                         let _ = copy(&mut from, &mut to);
                         let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
                     });
@@ -72,7 +73,7 @@ impl Door {
 }
 
 #[test]
-fn what_a_client_may_not_see_stays_hidden_over_a_restart() {
+fn hidden_topics_stay_hidden_across_restart() {
     let door = Door::new();
     let weir = Home::new().set(&format!("listen.advertised={}", door.address)).start();
     *door.to.lock() = Some(weir.pulsar);
@@ -83,7 +84,8 @@ fn what_a_client_may_not_see_stays_hidden_over_a_restart() {
         create_with(&weir, topic, "env", env);
         publish(&weir, topic);
     }
-    // By another name than weir's own: so it lists by one connection and watches by another.
+    // Connect with a host name other than the advertised one, so that the client lists topics on one
+    // connection and watches on another.
     let url = format!("pulsar://localhost:{}", door.address.port());
     let Some(mut client) = JAVA.start(&url) else { return };
     // It never polls during the test, so only its watch finds new topics.
@@ -95,11 +97,11 @@ fn what_a_client_may_not_see_stays_hidden_over_a_restart() {
     *door.to.lock() = None;
     let weir = weir.kill().start();
     *door.to.lock() = Some(weir.pulsar);
-    // What is found afterwards, twice, shows that the client has asked.
+    // Discovering two later topics proves that the client has refreshed its list.
     for topic in ["x-later", "x-last"] {
         create_with(&weir, topic, "env", "prod");
         publish(&weir, topic);
-        // What was acknowledged a moment before the kill may come again.
+        // A message that was acknowledged just before the kill may be redelivered.
         let mut received = iter::from_fn(|| next(&mut client, "c", PATIENCE));
         assert_eq!(received.find(|payload| payload != "x-seen").as_deref(), Some(topic));
     }
@@ -111,7 +113,7 @@ fn what_a_client_may_not_see_stays_hidden_over_a_restart() {
 }
 
 #[test]
-fn a_partitioned_topic_is_found_whatever_its_length_and_its_lister() {
+fn partitioned_topics_are_found_with_custom_lister_and_long_names() {
     let Some(lister) = artifacts::read("tenant-lister", Form::Component) else { return };
     let home = Home::new()
         .config("[listing]\nclass = \"demo.TenantLister\"\nconfig = { rules = [{ property = \"team\" }] }\n");
@@ -133,8 +135,9 @@ fn a_partitioned_topic_is_found_whatever_its_length_and_its_lister() {
 }
 
 #[test]
-fn a_java_client_matches_the_whole_base_name() {
-    // B05, and of B06 what weir leaves to the client: too long a pattern, and a look-ahead.
+fn java_client_matches_whole_base_name() {
+    // Patterns match the whole base name of a topic. weir leaves two of the cases to the client: an overlong
+    // pattern and a look-ahead.
     let weir = Home::new().start();
     let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
     create(&weir, "tp", Some(3));
@@ -158,18 +161,18 @@ fn a_java_client_matches_the_whole_base_name() {
         let expected: Vec<&str> = partitions.into_iter().chain(more).collect();
         let mut received: Vec<String> = expected
             .iter()
-            .map(|_| next(&mut client, &consumer, PATIENCE).expect("it is consumed"))
+            .map(|_| next(&mut client, &consumer, PATIENCE).expect("a message arrives from each matching topic"))
             .collect();
         received.sort();
         assert_eq!(received, expected, "{pattern}");
-        // Each once, also after the client has looked again.
+        // No duplicates arrive, even after another discovery.
         assert_eq!(next(&mut client, &consumer, Duration::from_millis(1500)), None, "{pattern}");
     }
 }
 
 #[test]
-fn a_java_client_consumes_a_topic_s_successor_from_its_beginning() {
-    // B07, with a client that is told by a watch.
+fn java_client_consumes_recreated_topic_from_start() {
+    // A topic is deleted and recreated, and the client learns of it through a watch.
     let weir = Home::new().start();
     create(&weir, "x1", Some(2));
     create(&weir, "x2", None);
@@ -179,7 +182,7 @@ fn a_java_client_consumes_a_topic_s_successor_from_its_beginning() {
 }
 
 #[test]
-fn a_java_client_follows_topics_of_either_domain_or_both() {
+fn java_client_follows_topics_in_each_domain() {
     let weir = Home::new().start();
     let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
     let passing = "non-persistent://public/default/x-passing";
@@ -195,7 +198,7 @@ fn a_java_client_follows_topics_of_either_domain_or_both() {
     ] {
         consume(&mut client, mode, &format!("{domain}://{pattern}"), &format!("\tmode={mode}"));
         let mut received = BTreeSet::new();
-        // What is stored nowhere may be lost on its way, and is sent again.
+        // Non-persistent messages may be lost, so resend until they arrive.
         while received.len() < seen.len() {
             for topic in &topics {
                 client.ask(&format!("send\tas={topic}\tpayload={topic}")).unwrap();

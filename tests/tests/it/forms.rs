@@ -1,5 +1,5 @@
-//! A table of verdicts, whatever its form: messages with random verdicts, cut into random batches, poison among
-//! them, get what the plain function gives each of them alone.
+//! Conformance of native and WASM filters. Messages with random verdicts, including poison messages, are sent
+//! in random batches. Each must get the result that a reference function gives it individually.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +11,17 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Misbehaving";
 const CASES: u64 = 12;
 
-/// Fewer in a case than what makes a filter that breaks rest.
+/// Messages per case, too few to open the circuit breaker.
 const MESSAGES: usize = 30;
 
-/// Policies, and the counter of what each was applied to.
+/// Failure policies and their statistics counters.
 const POLICIES: [(&str, &str); 3] = [
     ("deliver", "filterBrokeDeliveredMsgCount"),
     ("withhold", "filterBrokeWithheldMsgCount"),
     ("discard", "filterBrokeDiscardedMsgCount"),
 ];
 
-/// Xorshift: the same cases in every run.
+/// Xorshift generator with fixed seeds, so every run has the same cases.
 struct Dice(u64);
 
 impl Dice {
@@ -33,7 +33,7 @@ impl Dice {
     }
 }
 
-/// The plain function: what becomes of one message.
+/// Reference function: returns whether a message is delivered.
 fn arrives(what: &str, policy: &str) -> bool {
     match what {
         "accept" => true,
@@ -46,7 +46,7 @@ fn is_poison(what: &str) -> bool {
     !matches!(what, "accept" | "reject")
 }
 
-/// Reads messages until number `last` arrives; the numbers of all, in order.
+/// Receives messages until number `last` arrives and returns all numbers in order.
 fn receive(connection: &mut Connection, last: usize) -> Vec<usize> {
     let mut numbers = Vec::new();
     while !numbers.contains(&last) {
@@ -63,14 +63,15 @@ fn check_case(weir: &Weir, case: u64) {
     let (policy, counter) = POLICIES[dice.below(POLICIES.len())];
     let topic = format!("persistent://public/default/case-{case}");
     weir.bind(&topic, "s", CLASS, &json!({}), policy);
-    // One each, so that receipts and messages do not come between each other.
+    // Separate connections keep receipts and messages from interleaving.
     let mut producer = Connection::open(weir.pulsar);
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(producer.producer(&topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
     assert_eq!(connection.subscribe(&topic, "s", 2, 2).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
 
-    // The first shows that the filter works, the last that all before it are judged.
+    // The first message shows that the filter works. The last shows that all earlier ones have been
+    // evaluated.
     let mut table = vec!["accept"];
     let poison = ["error", "panic", "panic-with-a-value", "unknown"];
     table.extend((0..MESSAGES).map(|_| match dice.below(10) {
@@ -119,16 +120,16 @@ fn check(form: Form) -> Option<()> {
     let kinds: BTreeSet<String> =
         weir.extension(CLASS)?["counts"]["broken-calls"].as_object()?.keys().cloned().collect();
     let kind = if form == Form::Native { "panic" } else { "trap" };
-    assert!(kinds.contains(kind), "batches broke as a whole: {kinds:?}");
+    assert!(kinds.contains(kind), "some calls should have failed as a whole: {kinds:?}");
     Some(())
 }
 
 #[test]
-fn a_component_judges_as_the_plain_function_whatever_the_batches() {
+fn component_matches_reference_for_random_batches() {
     let _skipped = check(Form::Component);
 }
 
 #[test]
-fn a_library_judges_as_the_plain_function_whatever_the_batches() {
+fn library_matches_reference_for_random_batches() {
     let _skipped = check(Form::Native);
 }

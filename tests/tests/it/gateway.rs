@@ -1,4 +1,5 @@
-//! Real RocketMQ brokers and stock clients, with weir beside them or in front of them.
+//! weir as a filter server for real RocketMQ brokers and as a proxy in front of them, tested with stock
+//! clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,14 +17,14 @@ use weir_tests::rocketmq::{Remoting, sending};
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
 
-/// Writes what a client sends as its class, as a file of its name; gives back the argument that names it.
+/// Writes the class source that a client uploads to a file, and returns the driver argument for it.
 fn source(folder: &Path, name: &str, text: &str) -> String {
     let path = folder.join(name);
     std::fs::write(&path, text).unwrap();
     format!("source={}", path.display())
 }
 
-/// The same of a component, in base64.
+/// Like `source`, for a base64-encoded component.
 fn component(folder: &Path, name: &str) -> Option<String> {
     let component = artifacts::read(name, Form::Component)?;
     Some(source(folder, name, &base64::prelude::BASE64_STANDARD.encode(component)))
@@ -32,12 +33,14 @@ fn component(folder: &Path, name: &str) -> Option<String> {
 fn gateway_to(cluster: &Cluster) -> Home {
     Home::new()
         .set(&format!("gateway.rocketmq-name-servers=['{}']", cluster.name_server()))
-        // A machine that runs several clients may leave a thread alone for longer than a filter usually has.
+        // With several clients running, a thread may be descheduled for longer than the default filter
+        // deadline.
         .set("extensions.\"demo.Swap\".deadline=10s")
         .set("extensions.\"demo.Misbehaving\".deadline=10s")
 }
 
-/// One of several: clients stay with the name server that they have.
+/// Starts weir as a filter server that shares its registrations with other instances. Clients keep using
+/// their own name server.
 fn beside(cluster: &Cluster, shared: &Path) -> Weir {
     gateway_to(cluster)
         .set("listen.rocketmq-name-server=")
@@ -46,7 +49,7 @@ fn beside(cluster: &Cluster, shared: &Path) -> Weir {
         .start()
 }
 
-/// A consumer of the topic T with a class filter.
+/// Starts a consumer of topic `T` with a class filter.
 #[track_caller]
 fn consumer(at: &impl NameServer, version: &str, group: &str, source: &str) -> Script {
     consume(at, version, &["T", group, "CLASS", "demo.Swap", source, "quick"]).unwrap()
@@ -54,7 +57,7 @@ fn consumer(at: &impl NameServer, version: &str, group: &str, source: &str) -> S
 
 #[track_caller]
 fn registered_at(weir: &Weir, brokers: u64) {
-    until("weir to be the filter server of so many brokers", || {
+    until("weir to register as filter server with the expected number of brokers", || {
         match weir.metric("weir_rocketmq_registrations") {
             found if found == brokers => Ok(()),
             found => Err(found),
@@ -62,24 +65,24 @@ fn registered_at(weir: &Weir, brokers: u64) {
     });
 }
 
-/// Waits until these groups have registered a filter, and no other.
+/// Waits until exactly these groups have registered a filter.
 #[track_caller]
 fn registered_by(weir: &Weir, groups: &[&str]) {
-    until("groups to have registered", || {
+    until("the groups to register", || {
         let all = weir.get("/weir/v1/extensions");
         let found: Vec<_> = all.as_array().unwrap().iter().filter_map(|of| of["scope"].as_str()).collect();
-        if found == groups { Ok(()) } else { Err(format!("{found:?} have")) }
+        if found == groups { Ok(()) } else { Err(format!("registered: {found:?}")) }
     });
 }
 
-/// How many messages have come into the first queue of a topic.
+/// Returns the number of messages written to the first queue of a topic.
 fn messages(cluster: &Cluster, topic: &str) -> i64 {
     let queue = json!({ "topic": topic, "queueId": "0" });
     Remoting::connect(cluster.broker).ask(30, &queue, b"").number("offset")
 }
 
 #[test]
-fn weir_is_the_filter_server_of_a_real_broker() {
+fn weir_serves_as_filter_server_for_real_broker() {
     let Some(mut cluster) = Cluster::start("4.2.0") else { return };
     let shared = tempfile::tempdir().unwrap();
     let weir = beside(&cluster, shared.path());
@@ -89,7 +92,7 @@ fn weir_is_the_filter_server_of_a_real_broker() {
         return;
     }
     registered_at(&weir, 1);
-    // The first heartbeat of a group has the broker tell the name server of weir.
+    // A group's first heartbeat makes the broker report weir to the name server.
     let mut first = consumer(&cluster, "4.2.0", "first", &odd);
     let second = consumer(&cluster, "5.1.0", "second", &even);
     check_bodies(&receive_all(&first, 10), (0..20).filter(|n| n % 2 == 1));
@@ -98,14 +101,14 @@ fn weir_is_the_filter_server_of_a_real_broker() {
     a_filter_is_changed_while_messages_flow(&cluster, &weir, &mut first, &even);
     what_a_filter_does_not_decide_on_waits_at_the_broker(&cluster, &folder);
 
-    // Another instance has what was registered with the first one, and consumers pull from either.
+    // A second instance shares the registrations of the first, and consumers pull from either.
     let other = beside(&cluster, shared.path());
     registered_by(&other, &["L@later", "T@first", "T@second"]);
     let removed = other.call("DELETE", "/weir/v1/extensions/demo.Misbehaving?scope=L@later", b"");
     let _ = removed.ok();
     registered_by(&weir, &["T@first", "T@second"]);
 
-    // The broker dies, and is back elsewhere.
+    // The broker is killed and restarts at another address.
     cluster.kill_broker();
     for instance in [&weir, &other] {
         registered_at(instance, 0);
@@ -121,7 +124,7 @@ fn weir_is_the_filter_server_of_a_real_broker() {
     check_new(&second, (500..510).filter(|n| n % 2 == 0));
 }
 
-/// Sends to the broker what a producer would, without the time that one takes to start.
+/// Sends messages directly to the broker, which avoids the startup time of a producer.
 #[track_caller]
 fn send(cluster: &Cluster, numbers: Range<u32>) {
     send_to(cluster.broker, numbers);
@@ -136,7 +139,8 @@ fn send_to(broker: SocketAddr, numbers: Range<u32>) {
     }
 }
 
-/// The messages from 500 on that a consumer gets after its broker died: what it had not committed may come again.
+/// Checks the messages numbered 500 and above after a broker failure. Earlier, uncommitted messages may be
+/// redelivered and are ignored.
 #[track_caller]
 fn check_new(consumer: &Script, expected: impl Iterator<Item = u32>) {
     let expected: BTreeSet<String> = bodies(expected).into_iter().collect();
@@ -147,7 +151,8 @@ fn check_new(consumer: &Script, expected: impl Iterator<Item = u32>) {
     assert_eq!(received, expected);
 }
 
-/// In each queue the old version judges all messages up to one, and the new version all others.
+/// In each queue, the old version evaluates all messages up to some point, and the new version all later
+/// ones.
 fn a_filter_is_changed_while_messages_flow(
     cluster: &Cluster,
     weir: &Weir,
@@ -159,7 +164,7 @@ fn a_filter_is_changed_while_messages_flow(
         let sending = scope.spawn(|| produce(cluster, "4.2.0", "T", "one", &lines(100..400)).unwrap());
         until("messages to flow", || if messages(cluster, "T") > 20 { Ok(()) } else { Err("none") });
         consumer.send(even);
-        until("the new version to be in force", || {
+        until("the new version to become active", || {
             let own = weir.get("/weir/v1/extensions/demo.Swap?scope=T@first");
             if own["crc32"] == new.as_str() { Ok(()) } else { Err(own) }
         });
@@ -168,7 +173,7 @@ fn a_filter_is_changed_while_messages_flow(
     sent.extend(produce(cluster, "4.2.0", "T", "one", &lines(400..408)).unwrap());
     let mut queues: BTreeMap<u32, Vec<(u64, u32)>> = BTreeMap::new();
     for (line, n) in sent.iter().zip(100..) {
-        // "sent SEND_OK queue offset"
+        // The line format is `sent SEND_OK queue offset`.
         let mut words = line.split(' ').skip(2);
         let (queue, offset) = (words.next().unwrap(), words.next().unwrap());
         queues.entry(queue.parse().unwrap()).or_default().push((offset.parse().unwrap(), n));
@@ -187,12 +192,12 @@ fn a_filter_is_changed_while_messages_flow(
     };
     while !is_one_swap(&received) {
         let message = receive(consumer);
-        assert!(received.insert((message.queue, message.offset)), "{message:?} came twice");
+        assert!(received.insert((message.queue, message.offset)), "{message:?} was delivered twice");
     }
 }
 
-/// The queue goes on meanwhile. What a filter breaks on again and again is a dead letter, and what it puts off waits
-/// until it says something else.
+/// Failed and rescheduled messages wait at the broker while the queue continues. A message that keeps failing
+/// is dead-lettered, and a rescheduled one waits until its verdict changes.
 fn what_a_filter_does_not_decide_on_waits_at_the_broker(cluster: &Cluster, folder: &Path) {
     let Some(told) = component(folder, "misbehaving") else { return };
     let lines = ["error", "accept", "reschedule"].map(|what| format!("TagA\t{what}\tdo={what}\tms=10"));
@@ -204,14 +209,14 @@ fn what_a_filter_does_not_decide_on_waits_at_the_broker(cluster: &Cluster, folde
         1 => Ok(()),
         found => Err(found),
     });
-    assert_eq!(messages(cluster, "%RETRY%later"), 0, "nothing that was not judged is delivered");
+    assert_eq!(messages(cluster, "%RETRY%later"), 0, "messages without a verdict should not be delivered");
     consumer.send(&source(folder, "accepts", &artifacts::text_of("demo.Misbehaving", 0)));
     assert_eq!(receive(&consumer).body, "reschedule");
 }
 
-/// Beside the brokers of an old cluster, and in front of those of a new one.
+/// weir runs as a filter server for an old cluster and as a proxy for a new one.
 #[test]
-fn two_brokers_are_filtered_for_at_once() {
+fn weir_filters_for_two_brokers() {
     for version in ["4.2.0", "5.4.0"] {
         let Some(mut cluster) = Cluster::start(version) else { return };
         let second = cluster.start_second_broker();
@@ -226,11 +231,11 @@ fn two_brokers_are_filtered_for_at_once() {
                 registered_at(&weir, 2);
                 consumer(&cluster, version, "both", &odd)
             }
-            // Newer clients send no class.
+            // Newer clients do not upload a class.
             false => consumer(&weir, "5.1.0", "both", &odd),
         };
         check_bodies(&receive_all(&consumer, 10), (0..20).filter(|n| n % 2 == 1));
-        // What becomes of one is nothing to the other.
+        // The failure of one broker does not affect the other.
         cluster.kill_broker();
         send_to(second, 500..510);
         check_new(&consumer, (500..510).filter(|n| n % 2 == 1));
@@ -238,7 +243,7 @@ fn two_brokers_are_filtered_for_at_once() {
 }
 
 #[test]
-fn weir_stands_in_front_of_the_newest_broker() {
+fn weir_proxies_newest_broker() {
     let Some(mut cluster) = Cluster::start("5.4.0") else { return };
     let weir = gateway_to(&cluster).start();
     let folder = weir.home().folder().to_owned();
@@ -246,18 +251,18 @@ fn weir_stands_in_front_of_the_newest_broker() {
     if produce(&weir, "5.4.0", "T", "one", &lines(0..10)).is_none() {
         return;
     }
-    // Sends to the broker's port less two.
+    // This client sends to the VIP channel, which is the broker's port minus two.
     produce(&weir, "4.2.0", "T", "batch", &lines(10..20)).unwrap();
 
     let old = consumer(&weir, "4.2.0", "old", &odd);
     let newer = consumer(&weir, "5.1.0", "newer", &even);
     check_bodies(&receive_all(&old, 10), (0..20).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&newer, 10), (0..20).filter(|n| n % 2 == 0));
-    // Its class is known from its heartbeat alone.
+    // This client names its class only in its heartbeat.
     let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component).unwrap()).ok();
     let newest = consumer(&weir, "5.4.0", "newest", &even);
     check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
-    assert_eq!(weir.metric("weir_rocketmq_registrations"), 0, "it takes no filter server");
+    assert_eq!(weir.metric("weir_rocketmq_registrations"), 0, "a proxy should not register as filter server");
 
     cluster.kill_broker();
     cluster.start_broker();

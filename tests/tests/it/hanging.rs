@@ -1,5 +1,5 @@
-//! What does not come back, over the wire: a native filter, which nothing ends; components and listers, which are cut.
-//! Whoever has nothing to do with them notices nothing.
+//! Extensions that hang, tested over the wire. A native filter cannot be interrupted; components and listers
+//! are cut off. Unrelated clients must not be affected.
 
 use std::fs;
 
@@ -12,14 +12,14 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Misbehaving";
 const LISTER: &str = "demo.AnyLister";
 
-/// An hour in milliseconds: longer than any test.
+/// One hour in milliseconds, longer than any test.
 const FOR_EVER: &str = "3600000";
 
 fn name(topic: &str) -> String {
     format!("persistent://public/default/{topic}")
 }
 
-/// A topic with a producer and a subscription, each on a connection of its own.
+/// A producer and a consumer of one topic, on separate connections.
 struct Client {
     producer: Connection,
     consumer: Connection,
@@ -45,18 +45,18 @@ impl Client {
         self.sent += 1;
     }
 
-    /// The number of the next message, which is acknowledged.
+    /// Receives and acknowledges the next message and returns its number.
     fn receive(&mut self) -> u64 {
         let message = self.consumer.read_kind(kind::MESSAGE);
         let text = String::from_utf8_lossy(&message.entry).into_owned();
-        let id = message.body.message(2).expect("a message has a position");
+        let id = message.body.message(2).expect("the message has an ID");
         let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
         self.consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
         text.rsplit('#').next().and_then(|number| number.parse().ok()).unwrap()
     }
 }
 
-/// A weir in which the native library is in force.
+/// Starts weir with the native library active.
 fn with_library() -> Option<Weir> {
     let library = artifacts::read("misbehaving", Form::Native)?;
     let weir = Home::new().set("plugins.poll=100ms").start();
@@ -73,7 +73,7 @@ fn until_logged(weir: &Weir, text: &str) {
 }
 
 #[test]
-fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
+fn hung_library_is_reported_and_replacement_resumes_delivery() {
     let Some(weir) = with_library() else { return };
     weir.bind(&name("held"), "s", CLASS, &Value::Null, "withhold");
     weir.bind(&name("other"), "s", CLASS, &Value::Null, "withhold");
@@ -83,20 +83,20 @@ fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
     for what in ["accept", "sleep", "accept"] {
         held.publish(what);
     }
-    let paused = wait::until("the subscription to say that it waits", || {
+    let paused = wait::until("the subscription to report a pause", || {
         let paused = weir.stats("public/default/held")["subscriptions"]["s"]["paused"].clone();
-        if paused.is_object() { Ok(paused) } else { Err("it says nothing") }
+        if paused.is_object() { Ok(paused) } else { Err("not paused") }
     });
     let reason = paused["reason"].as_str().unwrap();
     assert!(reason.starts_with(CLASS) && reason.contains("does not come back from a call"), "{reason}");
-    assert!(reason.contains("weir extension rollback"), "it says what to do: {reason}");
-    assert!(paused["since"].as_u64() > Some(1_700_000_000_000), "in milliseconds since 1970: {paused}");
+    assert!(reason.contains("weir extension rollback"), "the reason should give the remedy: {reason}");
+    assert!(paused["since"].as_u64() > Some(1_700_000_000_000), "expected milliseconds since the Unix epoch: {paused}");
     let shown = weir.command(&["topic", "stats", "held"]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert!(shown.contains("since 20") && shown.contains(reason), "{shown}");
     assert_eq!((weir.metric("weir_judging_threads_held"), weir.metric("weir_subscriptions_paused")), (1, 1));
     assert_eq!(weir.extension(CLASS).unwrap()["counts"]["calls-away"], 1);
-    // Its other subscriptions go on: one message may be to blame.
+    // The filter's other subscriptions continue, since a single message may be the cause.
     other.publish("reject");
     other.publish("accept");
     assert_eq!(other.receive(), 1);
@@ -104,16 +104,16 @@ fn a_library_that_hangs_is_told_and_what_comes_in_its_place_goes_on() {
     let successor = artifacts::accepting(CLASS);
     assert_eq!(weir.register(CLASS, &successor).status, 200);
     let rest: Vec<u64> = (0..3).map(|_| held.receive()).collect();
-    assert_eq!(rest, [1, 2, 3], "nothing is lost, and nothing comes twice");
+    assert_eq!(rest, [1, 2, 3], "no message should be lost or duplicated");
     weir.wait_for_backlog("public/default/held", "s", 0);
     assert_eq!((weir.metric("weir_judging_threads_held"), weir.metric("weir_subscriptions_paused")), (1, 0));
     let (_, status) = weir.stop();
-    assert!(status.success(), "the thread that is held holds up no stop: {status}");
+    assert!(status.success(), "the blocked thread should not prevent shutdown: {status}");
 }
 
-/// A call ends on the configuration with which it began, and the next message is judged with the new one.
+/// A call finishes with the configuration that it started with, and the next message uses the new one.
 #[test]
-fn a_configuration_changed_while_a_call_takes_long_is_for_the_next_one() {
+fn config_change_during_slow_call_applies_to_next_call() {
     let Some(weir) = with_library() else { return };
     let configure = |wanted: &str| {
         let answer = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "wanted": wanted }));
@@ -127,21 +127,21 @@ fn a_configuration_changed_while_a_call_takes_long_is_for_the_next_one() {
         client.publish_with(&[("do", "compare"), ("ms", "200"), ("text", &text)]);
         until_logged(&weir, &format!("told to compare {text}"));
         configure(&format!("round {}", round + 1));
-        // What the one before wanted is wanted no more.
+        // The new configuration does not accept the previous text.
         client.publish_with(&[("do", "compare"), ("ms", "0"), ("text", &text)]);
         assert_eq!(client.receive(), 2 * round);
     }
     weir.wait_for_backlog("public/default/slow", "s", 0);
 }
 
-/// Case B24: a call ends on the version with which it began, and the next message is judged by the new one.
+/// A call finishes on the version that it started with, and the next message uses the new one.
 #[test]
-fn a_version_that_comes_while_a_call_takes_long_is_for_the_next_one() {
+fn version_change_during_slow_call_applies_to_next_call() {
     let Some(weir) = with_library() else { return };
     weir.bind(&name("slow"), "s", CLASS, &Value::Null, "withhold");
     let mut client = Client::new(&weir, "slow");
     for round in 0..3 {
-        // The library rejects both messages of a round; the component accepts both.
+        // The library would filter out both messages of a round; the component would accept both.
         client.publish_with(&[("do", "compare"), ("ms", "1000"), ("text", &round.to_string())]);
         until_logged(&weir, &format!("told to compare {round}"));
         let _ = weir.register(CLASS, &artifacts::salted(&artifacts::accepting(CLASS), round)).ok();
@@ -152,9 +152,9 @@ fn a_version_that_comes_while_a_call_takes_long_is_for_the_next_one() {
     weir.wait_for_backlog("public/default/slow", "s", 0);
 }
 
-/// In its initialiser, with a message, on a thread of its own, when it is closed.
+/// The library panics in its constructor, during evaluation, on its own thread, and on drop.
 #[test]
-fn a_library_that_panics_wherever_it_can_harms_nobody() {
+fn library_panics_are_contained() {
     let Some(weir) = with_library() else { return };
     let refused = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "new": "panic" }));
     assert_eq!(refused.status, 422, "{refused}");
@@ -167,13 +167,14 @@ fn a_library_that_panics_wherever_it_can_harms_nobody() {
     assert_eq!([client.receive(), client.receive(), client.receive()], [0, 2, 3]);
     let stats = weir.stats("public/default/panics")["subscriptions"]["s"].clone();
     assert_eq!(stats["filterBrokeDiscardedMsgCount"], 1, "{stats}");
-    // Its instances go once the subscription has judged by another one, also on threads that get no more work.
+    // The library's instances are dropped once the subscription has used another version, even on idle
+    // threads.
     let path = format!("/weir/v1/extensions/{CLASS}?force=true");
     assert_eq!(weir.call("DELETE", &path, b"").status, 204);
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
     client.publish("accept");
     client.receive();
-    wait::until("the panic to be told", || {
+    wait::until("the panic to be logged", || {
         let log = weir.log();
         if log.iter().any(|line| line.contains("told to panic in drop")) {
             Ok(())
@@ -184,24 +185,24 @@ fn a_library_that_panics_wherever_it_can_harms_nobody() {
 }
 
 #[test]
-fn a_library_whose_initialiser_panics_is_not_registered() {
+fn library_with_panicking_constructor_is_rejected() {
     let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
     let config = format!("[extensions.\"{CLASS}\"]\nconfig = {{ new = \"panic\" }}");
     let weir = Home::new().set("plugins.poll=100ms").config(&config).start();
     weir.home().drop_file("misbehaving.so", &library);
-    wait::until("it to be refused", || match weir.get("/weir/v1/refused").to_string() {
+    wait::until("the file to be rejected", || match weir.get("/weir/v1/refused").to_string() {
         refused if refused.contains("told to panic in new") => Ok(()),
         other => Err(other),
     });
     assert_eq!(weir.in_force(CLASS), None);
 }
 
-/// What the system says of it while it is at work.
+/// Inspects the compiler process in `/proc` while it runs.
 #[test]
-fn a_compiler_has_one_thread_and_limits_on_time_and_memory() {
+fn compiler_has_one_thread_and_resource_limits() {
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().drop_file("hard.wasm", &artifacts::hard_to_compile("demo.Hard"));
-    let (limits, status) = wait::until("a child to have compiled for a while", || {
+    let (limits, status) = wait::until("a compiler process to accumulate CPU time", || {
         let threads = fs::read_dir(format!("/proc/{}/task", weir.pid())).unwrap().flatten();
         let children = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
         let of_one_at_work = |child: &str| {
@@ -209,16 +210,17 @@ fn a_compiler_has_one_thread_and_limits_on_time_and_memory() {
             let nanoseconds: u64 = said("schedstat")?.split(' ').next()?.parse().ok()?;
             said("limits").zip(said("status")).filter(|_| nanoseconds > 300_000_000)
         };
-        children.collect::<String>().split_whitespace().find_map(of_one_at_work).ok_or("none has")
+        children.collect::<String>().split_whitespace().find_map(of_one_at_work).ok_or("no such process yet")
     });
     let limit = |name| limits.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
     assert_eq!([limit("Max cpu time"), limit("Max address space")], [Some("60"), Some("1073741824")]);
     assert!(status.contains("Threads:\t1\n"), "{status}");
 }
 
-/// Each takes its deadline and is thrown away, again and again; the judging threads are two.
+/// Each looping call uses up its deadline and its instance is discarded, repeatedly, with only two filter
+/// workers.
 #[test]
-fn twenty_components_that_loop_hold_up_nobody_for_good() {
+fn looping_components_do_not_starve_other_subscriptions() {
     const OFFENDERS: usize = 20;
     let Some(component) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().set("limits.judging-threads=2").set("plugins.trial-messages=0").start();
@@ -249,9 +251,9 @@ fn twenty_components_that_loop_hold_up_nobody_for_good() {
     assert!(broken["deadline"].as_u64() >= Some(OFFENDERS as u64), "{broken}");
 }
 
-/// The caller gets an error of its own before it would give up, and the next listing works.
+/// The client gets an error before its own timeout, and the next listing succeeds.
 #[test]
-fn a_lister_that_never_answers_or_answers_too_much_is_cut() {
+fn looping_or_hoarding_lister_is_interrupted() {
     let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
     let home = Home::new().set(&format!("listing.class={LISTER}"));
     home.drop_file("lister.wasm", &lister);
@@ -277,9 +279,10 @@ fn a_lister_that_never_answers_or_answers_too_much_is_cut() {
     }
 }
 
-/// Nothing ends a call of a library: whoever waits is told so, and others, and other versions, are asked.
+/// A native call cannot be interrupted. Waiting clients get an error, other commands continue, and a new
+/// version restores listings.
 #[test]
-fn a_library_that_hangs_stops_listings_until_another_version_comes() {
+fn hung_native_lister_blocks_listings_until_replaced() {
     let Some(mut library) = artifacts::read("any-lister", Form::Native) else { return };
     let home = Home::new()
         .set("plugins.poll=100ms")
@@ -289,7 +292,7 @@ fn a_library_that_hangs_stops_listings_until_another_version_comes() {
     let weir = home.start();
     let path = |what: &str| format!("/admin/v2/persistent/public/default?properties=do%3D{what}");
     let mut connections: Vec<Connection> = (0..4).map(|_| Connection::open(weir.pulsar)).collect();
-    // Different questions, so that each is a call.
+    // Distinct queries ensure that each one calls the lister.
     for (n, connection) in connections.iter_mut().enumerate() {
         let pairs = [("do", "sleep".to_owned()), ("n", n.to_string())];
         let body = Fields::new().int(1, 10).bytes(2, "public/default").int(3, 2);
@@ -302,7 +305,7 @@ fn a_library_that_hangs_stops_listings_until_another_version_comes() {
         let answer = connection.read();
         assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(10)), "{answer:?}");
         assert!(answer.body.text(3).contains("listing.call-timeout"), "{answer:?}");
-        // What has nothing to do with it goes on, on the same connection.
+        // Unrelated commands still work on the same connection.
         assert_eq!(connection.subscribe(&name("t"), "s", 2, 2).kind, kind::SUCCESS);
         connection.send(kind::CLOSE_CONSUMER, Fields::new().int(1, 2).int(2, 3));
         assert_eq!(connection.read().kind, kind::SUCCESS);
@@ -312,21 +315,21 @@ fn a_library_that_hangs_stops_listings_until_another_version_comes() {
     assert!(refused.status == 500 && refused.reason().contains("another version"), "{refused}");
     assert_eq!(weir.call("GET", "/weir/v1/ready", b"").status, 503);
 
-    // The same code, and other bytes.
+    // The same code with a different checksum.
     library.push(0);
     weir.home().drop_file("lister.so", &library);
     weir.wait_in_force(LISTER, &library);
-    wait::until("listings to be answered", || {
+    wait::until("listings to succeed", || {
         let answer = weir.call("GET", &path("all"), b"");
         if answer.status == 200 { Ok(()) } else { Err(answer) }
     });
     let (_, status) = weir.stop();
-    assert!(status.success(), "the threads that are held hold up no stop: {status}");
+    assert!(status.success(), "the blocked threads should not prevent shutdown: {status}");
 }
 
-/// Whatever a component takes, weir gives no more than its limit, and its next message is judged.
+/// weir never gives a component more than its limit, and the next message is evaluated normally.
 #[test]
-fn components_that_take_too_much_get_no_more_than_their_limit() {
+fn components_cannot_exceed_memory_limit() {
     const LIMIT: u64 = 32 << 20;
     let weir =
         Home::new().set("plugins.trial-messages=0").set("extensions.\"demo.Greedy\".memory=32MiB").start();
@@ -347,7 +350,7 @@ fn components_that_take_too_much_get_no_more_than_their_limit() {
     ] {
         assert_eq!(weir.register("demo.Greedy", &greedy).status, 200);
         client.publish("accept");
-        assert_eq!(client.receive() + 1, client.sent, "delivered, as its policy says");
+        assert_eq!(client.receive() + 1, client.sent, "the failure policy should deliver the message");
         let broken = weir.extension("demo.Greedy").unwrap()["counts"]["broken-calls"].clone();
         assert!(broken[kind].as_u64() > Some(0), "{kind}: {broken}");
     }
@@ -355,6 +358,6 @@ fn components_that_take_too_much_get_no_more_than_their_limit() {
     client.publish("accept");
     assert_eq!(client.receive(), 5);
     let grown = weir.resident().saturating_sub(before);
-    // One instance a judging thread, and what opening five components leaves.
-    assert!(grown < 4 * LIMIT, "weir has {} MiB more", grown >> 20);
+    // Allow for one instance per filter worker and for what remains of loading five components.
+    assert!(grown < 4 * LIMIT, "weir grew by {} MiB", grown >> 20);
 }

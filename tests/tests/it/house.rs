@@ -1,11 +1,11 @@
-//! Who may know whom, read from the manifests: the table of `ARCHITECTURE.md`, as a test.
+//! Checks the crate manifests against the dependency rules in `ARCHITECTURE.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use weir_tests::workspace as root;
 
-/// What each crate of ours may use of ours, in `dependencies` and `build-dependencies`.
+/// Workspace crates that each crate may list in `dependencies` and `build-dependencies`.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("weir-wire", &[]),
     ("weir-plugin-derive", &[]),
@@ -40,7 +40,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// What crates from elsewhere a room must not name, whatever it may use of ours.
+/// External crates that each crate must not depend on directly.
 const MUST_NOT_USE: &[(&str, &[&str])] = &[
     ("weir-wire", &["tokio", "axum", "reqwest", "fjall"]),
     ("weir-plugin-api", &["tokio", "tracing"]),
@@ -58,7 +58,7 @@ const MUST_NOT_USE: &[(&str, &[&str])] = &[
     ("weir", &["wasmtime", "abi_stable", "fjall"]),
 ];
 
-/// Dependencies of each crate of the workspace, by its package name; those of tests left out.
+/// Returns the dependencies of each workspace crate by package name, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let manifest = read(&root().join("Cargo.toml"));
     let members = manifest["workspace"]["members"].as_array().expect("a workspace has members");
@@ -93,12 +93,12 @@ fn read(manifest: &Path) -> toml::Value {
 
 fn folders(pattern: &str) -> Vec<std::path::PathBuf> {
     let Some(parent) = pattern.strip_suffix("/*") else { return vec![root().join(pattern)] };
-    let entries = std::fs::read_dir(root().join(parent)).expect("a member's parent is a folder");
+    let entries = std::fs::read_dir(root().join(parent)).expect("a member's parent is a directory");
     entries.map(|e| e.unwrap().path()).filter(|path| path.join("Cargo.toml").is_file()).collect()
 }
 
 #[test]
-fn rooms_know_only_whom_they_may() {
+fn crates_use_only_allowed_workspace_crates() {
     let dependencies = dependencies();
     let rooms: BTreeMap<_, _> = MAY_USE.iter().copied().collect();
     for (room, uses) in &dependencies {
@@ -106,22 +106,22 @@ fn rooms_know_only_whom_they_may() {
             uses.iter().map(String::as_str).filter(|u| u.starts_with("weir")).collect();
         let allowed: BTreeSet<&str> = match rooms.get(room.as_str()) {
             Some(allowed) => allowed.iter().copied().collect(),
-            // Guests, samples and the tests' harness know the contract, and nothing of the host.
+            // Guests, samples and the test harness may use the plugin API, but no host crate.
             None => ["weir-plugin-api"].into(),
         };
         let excess: Vec<_> = ours.difference(&allowed).collect();
         assert!(
             excess.is_empty(),
-            "{room} may not know {excess:?}; see ARCHITECTURE.md, \"Who may know whom\""
+            "{room} must not depend on {excess:?}; see the dependency rules in ARCHITECTURE.md"
         );
     }
     for room in rooms.keys() {
-        assert!(dependencies.contains_key(*room), "{room} is in the table and not in the workspace");
+        assert!(dependencies.contains_key(*room), "{room} is in the table but not in the workspace");
     }
 }
 
 #[test]
-fn rooms_leave_to_others_what_is_not_theirs() {
+fn crates_avoid_banned_external_dependencies() {
     let dependencies = dependencies();
     for (room, banned) in MUST_NOT_USE {
         let uses = &dependencies[*room];
@@ -131,7 +131,7 @@ fn rooms_leave_to_others_what_is_not_theirs() {
 }
 
 #[test]
-fn unsafe_code_stays_in_its_three_places() {
+fn unsafe_code_is_confined_to_allowed_modules() {
     let allowed = ["plugin-api/", "host/extension/src/native.rs", "host/extension/src/compiled.rs"];
     let mut strays = Vec::new();
     let mut folders = vec![root().join("host"), root().join("plugin-api"), root().join("plugins")];
@@ -156,5 +156,5 @@ fn unsafe_code_stays_in_its_three_places() {
             }
         }
     }
-    assert!(strays.is_empty(), "unsafe code outside its three places: {strays:?}; see ARCHITECTURE.md");
+    assert!(strays.is_empty(), "unsafe code outside the allowed modules: {strays:?}; see ARCHITECTURE.md");
 }

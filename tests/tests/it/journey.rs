@@ -1,5 +1,5 @@
-//! The main journey, on real input: flights published by the stock client, decided by an extension that is
-//! dropped in, replaced while they flow, and still there after a `kill -9`.
+//! End-to-end tests on real data. The stock client publishes flights, and an extension from the plugin
+//! directory filters them, is replaced under traffic, and survives `kill -9`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/flights";
 const SHORT: &str = "public/default/flights";
-/// Rows of the data set that are published: the first fortnight of January.
+/// Number of rows to publish, about the first two weeks of January.
 const ROWS: usize = 12_000;
 const LATE: &str = "demo.LateFlights";
 const SWAP: &str = "demo.Swap";
@@ -33,18 +33,18 @@ fn publish(weir: &Weir, more: &[&str]) -> Option<Script> {
     python::start("flights.py", &arguments)
 }
 
-/// The row that a message carries.
+/// Returns the row number of a message.
 fn row(message: &Value) -> u64 {
     message["properties"]["n"].as_str().and_then(|n| n.parse().ok()).expect("each flight is numbered")
 }
 
-/// Rows that are later than that, computed plainly.
+/// Reference result: the rows delayed by more than `minutes`.
 fn later_than(minutes: i64, flights: &[Flight]) -> Vec<u64> {
     let late = flights.iter().filter(|flight| flight.delay.is_some_and(|delay| delay > minutes));
     late.map(|flight| flight.row).collect()
 }
 
-/// Drops an artifact into the folder, and waits until it is in force.
+/// Copies an artifact to the plugin directory and waits until it is active.
 fn install(weir: &Weir, class: &str, name: &str, form: Form) -> Option<()> {
     let artifact = artifacts::read(name, form)?;
     weir.home().drop_file(&format!("{name}.{}", form.ending()), &artifact);
@@ -52,11 +52,11 @@ fn install(weir: &Weir, class: &str, name: &str, form: Form) -> Option<()> {
     Some(())
 }
 
-/// Exactly the late flights, once, in order; also when weir is killed half way through.
+/// Checks that exactly the late flights arrive, once and in order, even if weir is killed halfway.
 fn exactly_the_late_ones(form: Form) -> Option<()> {
     let flights = flights::read(ROWS)?;
     let late = later_than(60, &flights);
-    assert!(late.len() > 200, "the data set has late flights: {}", late.len());
+    assert!(late.len() > 200, "the data set should have more late flights: {}", late.len());
     let weir = Home::new().set("plugins.poll=100ms").patient_with(LATE).start();
     install(&weir, LATE, "late-flights", form)?;
     weir.bind(TOPIC, "late", LATE, &json!({ "minutes": 60 }), "withhold");
@@ -66,28 +66,28 @@ fn exactly_the_late_ones(form: Form) -> Option<()> {
     let published = publish(&weir, &["--compression", "lz4"])?.rest();
     assert_eq!(published.len(), ROWS);
 
-    // Half of them, then kill -9, then the rest.
+    // Consume half of them, kill weir, then consume the rest.
     let half = late.len() / 2;
-    // By index: else the client acknowledges a batch only with its last message.
+    // Acknowledge by batch index; otherwise the client acknowledges a batch only with its last message.
     let first = subscribe(&weir, "late", &["--count", &half.to_string(), "--batch-index-ack"])?.rest();
     assert_eq!(first.iter().map(row).collect::<Vec<_>>(), late[..half]);
     let left = settled_backlog(&weir, "late");
     let weir = weir.kill().start();
     let backlog = weir.backlog(SHORT, "late");
-    assert!(backlog <= left, "what was acknowledged stays so: {left} were left, {backlog} are");
+    assert!(backlog <= left, "acknowledgements should survive: the backlog was {left} and is now {backlog}");
     let rest = subscribe(&weir, "late", &[])?;
     weir.wait_for_backlog(SHORT, "late", 0);
     let rest = rest.rest();
-    assert_eq!(rest.iter().map(row).collect::<Vec<_>>(), late[half..], "goes on where it was");
+    assert_eq!(rest.iter().map(row).collect::<Vec<_>>(), late[half..], "delivery should resume at the cursor");
 
-    // A subscription without a binding has them all.
+    // A subscription without a binding receives all rows.
     let all = subscribe(&weir, "all", &["--count", &ROWS.to_string()])?.rest();
     assert_eq!(all.iter().map(row).collect::<Vec<_>>(), (0..ROWS as u64).collect::<Vec<_>>());
     Some(())
 }
 
-/// The backlog once acknowledgements have arrived: the client sends them without asking for an answer, so all
-/// that can be seen is that the backlog is the same at a row of looks.
+/// Returns the backlog once it is stable over several polls. The client requests no acknowledgement receipts,
+/// so there is no other way to tell that they have arrived.
 fn settled_backlog(weir: &Weir, subscription: &str) -> u64 {
     let (mut last, mut same) = (u64::MAX, 0);
     wait::until("the acknowledgements to arrive", || {
@@ -98,8 +98,8 @@ fn settled_backlog(weir: &Weir, subscription: &str) -> u64 {
     })
 }
 
-/// Which version judged each row can be read off what was delivered: `odd` lets odd numbers through, `even`
-/// even ones. A row that was lost, or judged twice, shows as a change of version that nobody made.
+/// Checks that exactly one version evaluates each row. `odd` passes odd numbers and `even` even ones, so the
+/// deliveries reveal the version. A lost or twice-evaluated row appears as an extra version change.
 fn each_row_by_exactly_one_version(form: Form) -> Option<()> {
     const STEP: usize = 1_000;
     let swaps = [("even", false), ("odd", true), ("even", true), ("odd", false), ("even", false)];
@@ -109,7 +109,7 @@ fn each_row_by_exactly_one_version(form: Form) -> Option<()> {
     let consumer = subscribe(&weir, "swap", &[])?;
     let mut producer = publish(&weir, &["--step", &STEP.to_string()])?;
     let file = format!("odd.{}", form.ending());
-    // A step is published at once; one more follows each line that is sent.
+    // The driver publishes one step immediately and another for each line that it receives.
     let mut published = 0;
     let mut wait_until_judged = |producer: &Script, rows: usize| {
         while published < rows {
@@ -120,7 +120,7 @@ fn each_row_by_exactly_one_version(form: Form) -> Option<()> {
     };
     wait_until_judged(&producer, STEP);
     for (i, (name, by_put)) in swaps.into_iter().enumerate() {
-        // Rows flow while the version changes, and after it has.
+        // Publish rows both during and after the version change.
         producer.send("go on");
         let artifact = artifacts::read(name, form)?;
         if by_put && form == Form::Component {
@@ -134,42 +134,42 @@ fn each_row_by_exactly_one_version(form: Form) -> Option<()> {
     }
     producer.send("go on");
     wait_until_judged(&producer, ROWS);
-    // The last line is asked for once all is published.
+    // The driver waits for one more line after publishing everything.
     producer.send("go on");
     assert_eq!(producer.rest(), Vec::<Value>::new());
     let delivered: Vec<u64> = consumer.rest().iter().map(row).collect();
     let once: BTreeSet<u64> = delivered.iter().copied().collect();
-    assert_eq!(once.len(), delivered.len(), "none is delivered twice");
+    assert_eq!(once.len(), delivered.len(), "no row should be delivered twice");
     let version = |row: u64| if once.contains(&row) { row % 2 } else { 1 - row % 2 };
     let versions: Vec<u64> = (0..ROWS as u64).map(version).collect();
     let changes = versions.windows(2).filter(|pair| pair[0] != pair[1]).count();
-    assert_eq!(versions[0], 1, "the first version let odd numbers through");
-    assert_eq!(changes, swaps.len(), "the version changed as often as it was replaced");
+    assert_eq!(versions[0], 1, "the first version should pass odd numbers");
+    assert_eq!(changes, swaps.len(), "there should be one version change per swap");
     Some(())
 }
 
 #[test]
-fn a_component_delivers_exactly_the_late_flights() {
+fn component_delivers_exactly_the_late_flights() {
     let _skipped = exactly_the_late_ones(Form::Component);
 }
 
 #[test]
-fn a_library_delivers_exactly_the_late_flights() {
+fn library_delivers_exactly_the_late_flights() {
     let _skipped = exactly_the_late_ones(Form::Native);
 }
 
 #[test]
-fn a_component_replaced_under_traffic_judges_each_row_once() {
+fn component_swap_under_traffic_evaluates_each_row_once() {
     let _skipped = each_row_by_exactly_one_version(Form::Component);
 }
 
 #[test]
-fn a_library_replaced_under_traffic_judges_each_row_once() {
+fn library_swap_under_traffic_evaluates_each_row_once() {
     let _skipped = each_row_by_exactly_one_version(Form::Native);
 }
 
 #[test]
-fn a_pattern_consumer_finds_new_topics() {
+fn pattern_consumer_discovers_new_topics() {
     let Some(_) = python::interpreter() else { return };
     let weir = Home::new().start();
     let publish = |topic: &str, payload: &str| {

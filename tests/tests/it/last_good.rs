@@ -1,4 +1,4 @@
-//! The last good version: back to it by hand or by itself, and what was gone back from stays out until it is
+//! Manual and automatic rollback to the last good version. A rolled-back artifact is rejected until it is
 //! forced.
 
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.Swap";
 
-/// The two versions of the class that the tests go between.
+/// Returns the two versions of the class that the tests switch between.
 fn versions() -> Option<(Vec<u8>, Vec<u8>)> {
     Some((artifacts::read("odd", Form::Component)?, artifacts::read("even", Form::Component)?))
 }
@@ -22,12 +22,12 @@ fn command(weir: &Weir, arguments: &[&str], code: i32) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Publishes the numbers from 1 on to a topic and gives back those that a subscription receives.
+/// Publishes the numbers from 1 to a topic and returns those that a filtered subscription receives.
 fn judged(weir: &Weir, topic: &str, numbers: u32) -> Vec<u32> {
     let topic = format!("persistent://public/default/{topic}");
     weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
     let url = weir.service_url();
-    let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("was asked for before");
+    let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     publish(weir, &topic, 1..=numbers);
     let received = consumer.rest();
@@ -36,7 +36,7 @@ fn judged(weir: &Weir, topic: &str, numbers: u32) -> Vec<u32> {
 
 fn publish(weir: &Weir, topic: &str, numbers: impl Iterator<Item = u32>) {
     let mut producer = python::start("produce.py", &[&weir.service_url(), topic, "--batch", "1"])
-        .expect("was asked for before");
+        .expect("the interpreter was checked earlier");
     for n in numbers {
         let line = json!({ "payload": n.to_string(), "properties": { "n": n.to_string() } });
         producer.send(&line.to_string());
@@ -45,7 +45,7 @@ fn publish(weir: &Weir, topic: &str, numbers: impl Iterator<Item = u32>) {
 }
 
 #[test]
-fn a_rollback_survives_kill_9_and_its_bytes_come_back_by_force_only() {
+fn rollback_survives_kill_and_reactivation_needs_force() {
     let Some((odd, even)) = versions() else { return };
     if python::interpreter().is_none() {
         return;
@@ -70,7 +70,7 @@ fn a_rollback_survives_kill_9_and_its_bytes_come_back_by_force_only() {
         );
     }
     weir.home().drop_file("swap.wasm", &even);
-    let refused = wait::until("the file to be refused", || {
+    let refused = wait::until("the file to be rejected", || {
         let refused = weir.get("/weir/v1/refused");
         match refused.pointer("/0/reason").and_then(Value::as_str) {
             Some(reason) => Ok(reason.to_owned()),
@@ -79,7 +79,7 @@ fn a_rollback_survives_kill_9_and_its_bytes_come_back_by_force_only() {
     });
     assert!(refused.contains("was taken back"), "{refused}");
     let log = weir.log().join("\n");
-    assert!(!log.contains("WARN") && !log.contains("ERROR"), "who sends again makes no noise: {log}");
+    assert!(!log.contains("WARN") && !log.contains("ERROR"), "repeated uploads should not log warnings: {log}");
     let shown = command(&weir, &["extension", "show", CLASS], 0);
     assert!(
         shown.contains("taken back 1 reason") && shown.contains("by hand (POST from 127.0.0.1"),
@@ -102,7 +102,7 @@ fn a_rollback_survives_kill_9_and_its_bytes_come_back_by_force_only() {
     );
 }
 
-/// A producer and a subscription of the stock client, with the filter between them.
+/// A stock producer and consumer on a filtered subscription.
 struct Traffic {
     producer: Script,
     consumer: Script,
@@ -114,10 +114,10 @@ impl Traffic {
         let topic = format!("persistent://public/default/{topic}");
         weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
         let url = weir.service_url();
-        let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("was asked for before");
+        let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", "1"]);
-        Self { producer: producer.expect("was asked for before"), consumer, sent: 0 }
+        Self { producer: producer.expect("the interpreter was checked earlier"), consumer, sent: 0 }
     }
 
     /// Publishes the next numbers and waits for their acknowledgements.
@@ -133,7 +133,7 @@ impl Traffic {
         self.sent += count;
     }
 
-    /// All that arrived, up to the end.
+    /// Stops both clients and returns all received numbers.
     fn arrived(self) -> Vec<u32> {
         assert_eq!(self.producer.rest(), Vec::<Value>::new());
         let received = self.consumer.rest();
@@ -141,7 +141,7 @@ impl Traffic {
     }
 }
 
-/// Counts how often messages were withheld or delivered unjudged.
+/// Returns the number of messages to which a failure policy was applied.
 fn unjudged(weir: &Weir, topic: &str) -> u64 {
     let subscription = &weir.stats(&format!("public/default/{topic}"))["subscriptions"]["s"];
     ["filterBrokeWithheldMsgCount", "filterBrokeDeliveredMsgCount", "filterBrokeDiscardedMsgCount"]
@@ -151,7 +151,7 @@ fn unjudged(weir: &Weir, topic: &str) -> u64 {
 }
 
 #[test]
-fn a_bad_version_is_taken_back_by_itself_and_no_message_is_lost() {
+fn failing_version_rolls_back_automatically_without_loss() {
     let Some((odd, _)) = versions() else { return };
     if python::interpreter().is_none() {
         return;
@@ -162,8 +162,8 @@ fn a_bad_version_is_taken_back_by_itself_and_no_message_is_lost() {
     let mut traffic = Traffic::start(&weir, "trial");
     traffic.send(50);
     let _ = weir.register(CLASS, &trapping).ok();
-    assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&trapping)), "it looks like a good one");
-    wait::until("the bad version to be taken back", || {
+    assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&trapping)), "the faulty version should pass validation");
+    wait::until("the faulty version to be rolled back", || {
         traffic.send(10);
         match weir.extension(CLASS).unwrap() {
             extension if extension["crc32"] == json!(artifacts::crc32(&odd)) => Ok(()),
@@ -172,18 +172,18 @@ fn a_bad_version_is_taken_back_by_itself_and_no_message_is_lost() {
     });
     traffic.send(50);
     let sent = traffic.sent;
-    assert_eq!(unjudged(&weir, "trial"), 0, "the last good version judged what broke the bad one");
+    assert_eq!(unjudged(&weir, "trial"), 0, "the last good version should evaluate the messages on which the faulty one failed");
     weir.wait_for_backlog("public/default/trial", "s", 0);
     assert_eq!(
         traffic.arrived(),
         (1..=sent).filter(|n| n % 2 == 1).collect::<Vec<_>>(),
-        "each once, in order"
+        "each message should arrive once, in order"
     );
 
     let shown = command(&weir, &["extension", "show", CLASS], 0);
-    let reason = shown.lines().find(|line| line.contains("taken back 1 reason")).expect("it says why");
+    let reason = shown.lines().find(|line| line.contains("taken back 1 reason")).expect("the rollback reason is shown");
     assert!(reason.contains("it broke on ") && reason.contains("the last time: trap"), "{reason}");
-    wait::until("it to be logged", || {
+    wait::until("the rollback to be logged", || {
         let log = weir.log();
         let is_told =
             |line: &String| line.contains("WARN") && line.contains("went back to the version before");
@@ -198,7 +198,7 @@ fn a_bad_version_is_taken_back_by_itself_and_no_message_is_lost() {
 }
 
 #[test]
-fn a_trial_outlives_kill_9_with_its_last_good_version() {
+fn trial_and_last_good_version_survive_kill() {
     let Some((odd, _)) = versions() else { return };
     if python::interpreter().is_none() {
         return;

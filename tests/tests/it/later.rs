@@ -1,5 +1,5 @@
-//! RocketMQ messages that come later, again, or never: levels of delay, retry topics, dead letters, what a filter
-//! breaks on; and what is deleted, by age and with its topic.
+//! Delayed, retried and deleted RocketMQ messages: delay levels, retry topics, dead letters, filter failures,
+//! retention and topic deletion.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use weir_tests::weir::{Home, Weir};
 const SEND: i64 = 310;
 const PULL: i64 = 11;
 
-/// Levels that a test can wait for.
+/// Delay levels that are short enough for a test.
 const LEVELS: &str = "rocketmq.delay-levels=50ms 100ms 150ms 200ms 250ms 4s";
 
 fn connect(weir: &Weir) -> Remoting {
@@ -41,11 +41,12 @@ fn check_version(version: &str) {
     }
     let mut connection = connect(&weir);
     for topic in ["%RETRY%patient", "%RETRY%never"] {
-        // Consumers that find it when they start need not look again, half a minute later.
+        // Create the retry topics first, or consumers would discover them only 30 seconds later.
         let fields = json!({ "topic": topic, "readQueueNums": "1", "writeQueueNums": "1", "perm": "6" });
         assert_eq!(connection.ask(17, &fields, b"").code, 0);
     }
-    // Given back twice, and taken then; or given back more often than it comes.
+    // One group sends each message back twice and then accepts it. The other sends it back until the retry
+    // limit is exceeded.
     let patient = consume(&weir, version, &["T", "patient", "TAG", "*", "refuse=2"]).unwrap();
     let never = consume(&weir, version, &["T", "never", "TAG", "*", "refuse=9", "most=1"]).unwrap();
     let mut received: Vec<_> = (0..3).map(|_| receive(&patient)).collect();
@@ -63,7 +64,7 @@ fn check_version(version: &str) {
     check_bodies(&received, 0..3);
     assert_eq!(never.line_within(Duration::from_millis(100)), None);
 
-    // Sent with a level of delay, they come in the order of their time to a consumer that waits for them.
+    // Messages with a delay level reach a waiting consumer in the order of their due time.
     produce(&weir, version, "D", "one", &["TagA\tfirst".to_owned()]).unwrap();
     let lines = ["TagA\tlate\tDELAY=6", "TagA\tsoon\tDELAY=1", "TagA\tnow"].map(str::to_owned);
     let prompt = consume(&weir, version, &["D", "G", "TAG", "*"]).unwrap();
@@ -75,17 +76,17 @@ fn check_version(version: &str) {
 }
 
 #[test]
-fn a_client_of_4_2_gets_again_what_it_gave_back() {
+fn client_4_2_retries_messages_it_sent_back() {
     check_version("4.2.0");
 }
 
 #[test]
-fn a_client_of_5_gets_again_what_it_gave_back() {
+fn client_5_retries_messages_it_sent_back() {
     check_version("5.4.0");
 }
 
 #[test]
-fn what_waits_comes_out_after_a_restart() {
+fn delayed_messages_survive_restart() {
     let weir = Home::new().set("rocketmq.delay-levels=5s").start();
     let mut connection = connect(&weir);
     let mut fields = sending("T", "a", "1");
@@ -98,7 +99,7 @@ fn what_waits_comes_out_after_a_restart() {
     let response = connect(&weir).ask(PULL, &pull("T", 0, "6"), b"");
     assert!(begun.elapsed() >= Duration::from_secs(5) || response.body.is_empty());
     let mut found = bodies(&response);
-    until("all to come out", || {
+    until("all delayed messages to be delivered", || {
         let next = i64::try_from(found.len()).unwrap();
         if found.len() < 5 {
             found.extend(bodies(&connect(&weir).ask(PULL, &pull("T", next, "6"), b"")));
@@ -108,7 +109,7 @@ fn what_waits_comes_out_after_a_restart() {
     assert_eq!(found, ["0", "1", "2", "3", "4"]);
 }
 
-/// A member of the group `G` registers a filter that breaks on every message of `T`.
+/// Registers a filter for group `G` that fails on every message of `T`.
 fn filtered_by_what_breaks(connection: &mut Remoting) {
     let heartbeat = json!({ "clientID": "c", "consumerDataSet": [{
         "groupName": "G", "subscriptionDataSet": [{ "topic": "T", "subString": "demo.Bad", "classFilterMode": true }],
@@ -121,12 +122,12 @@ fn filtered_by_what_breaks(connection: &mut Remoting) {
 }
 
 #[test]
-fn what_a_filter_breaks_on_is_a_dead_letter_in_the_end() {
+fn filter_failures_are_eventually_dead_lettered() {
     let weir = Home::new().set(LEVELS).set("broker.quarantine-after=3").start();
     let mut connection = connect(&weir);
     (0..3).for_each(|n| send(&mut connection, &n.to_string()));
     filtered_by_what_breaks(&mut connection);
-    // The queue goes on, whatever the filter does.
+    // The queue advances despite the filter failures.
     let pulled = connection.ask(PULL, &pull("T", 0, "10"), b"");
     assert_eq!((pulled.code, pulled.number("nextBeginOffset")), (20, 3), "{pulled:?}");
     let dead = until("the dead letters", || {
@@ -134,17 +135,17 @@ fn what_a_filter_breaks_on_is_a_dead_letter_in_the_end() {
         if bodies(&response).len() == 3 { Ok(response) } else { Err(format!("{response:?}")) }
     });
     let mut numbers = bodies(&dead);
-    // Each has its own pauses.
+    // Each message has its own backoff, so the order varies.
     numbers.sort();
     assert_eq!(numbers, ["0", "1", "2"]);
     let text = String::from_utf8_lossy(&dead.body).into_owned();
     assert!(text.contains("WEIR_REASON\u{1}demo.Bad broke"), "{text:?}");
     let retry = connection.ask(30, &json!({ "topic": "%RETRY%G", "queueId": "0" }), b"");
-    assert_eq!(retry.number("offset"), 0, "nothing that was not judged is delivered");
+    assert_eq!(retry.number("offset"), 0, "messages without a verdict should not be delivered");
 }
 
 #[test]
-fn what_an_installed_class_breaks_on_is_a_dead_letter_also_when_its_group_has_gone() {
+fn installed_class_failure_is_dead_lettered_after_group_disconnects() {
     let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().set(LEVELS).set("broker.quarantine-after=3").start();
     let _ = weir.register("demo.Misbehaving", &misbehaving).ok();
@@ -168,7 +169,7 @@ fn what_an_installed_class_breaks_on_is_a_dead_letter_also_when_its_group_has_go
 }
 
 #[test]
-fn a_message_comes_at_the_time_that_it_names() {
+fn timer_message_is_delivered_at_its_due_time() {
     let weir = Home::new().set(LEVELS).start();
     let mut connection = connect(&weir);
     let mut send = |property: &str| {
@@ -186,18 +187,19 @@ fn a_message_comes_at_the_time_that_it_names() {
         refused(send("TIMER_DELAY_SEC\u{1}soon\u{2}")),
         (13, "TIMER_DELAY_SEC is \"soon\", expected a whole number".to_owned())
     );
-    // A request whose sender waits for a reply would wait in vain.
+    // Request-reply messages are rejected, since the sender would never get a reply.
     let of_a_request = refused(send("REPLY_TO_CLIENT\u{1}c\u{2}"));
     assert_eq!(of_a_request, (3, "requests that wait for a reply are not served".to_owned()));
 }
 
 #[test]
-fn a_message_without_room_for_marks_holds_up_nobody() {
-    /// RocketMQ's most bytes of a message's properties.
+fn message_without_space_for_retry_properties_does_not_block() {
+    /// RocketMQ's limit on the size of a message's properties, in bytes.
     const MOST: usize = 32_767;
     let weir = Home::new().set(LEVELS).set("broker.quarantine-after=3").start();
     let mut connection = connect(&weir);
-    // No room at all; room until it is to be said why it is a dead letter: topic, tries, and where it comes from.
+    // The first message has no spare space. The second has enough for the retry properties (topic, attempts
+    // and origin), but not for the dead-letter reason.
     for (body, room) in [("0", 0), ("1", 44), ("2", MOST / 2)] {
         let mut fields = sending("T", "a", body);
         let pad = "x".repeat(MOST - room - "pad\u{1}\u{2}".len());
@@ -215,7 +217,7 @@ fn a_message_without_room_for_marks_holds_up_nobody() {
         })
     };
     assert_eq!(dead(&mut connection, 3), ["0", "1", "2"]);
-    // One that a consumer gives back is one, too.
+    // If a consumer sends such a message back, it is dead-lettered too.
     let message = connection.ask(PULL, &pull("T", 0, "4"), b"");
     let place = i64::from_be_bytes(*message.body[28..].first_chunk().unwrap());
     let back = json!({ "offset": place.to_string(), "group": "G", "delayLevel": "0" });
@@ -224,7 +226,7 @@ fn a_message_without_room_for_marks_holds_up_nobody() {
 }
 
 #[test]
-fn old_ledgers_go_and_offsets_stay() {
+fn retention_deletes_ledgers_and_preserves_offsets() {
     let home = Home::new()
         .set("storage.max-entries-per-ledger=10")
         .set("storage.min-ledger-age=0s")
@@ -235,7 +237,7 @@ fn old_ledgers_go_and_offsets_stay() {
     (0..25).for_each(|n| send(&mut connection, &n.to_string()));
     let queue = json!({ "topic": "T", "queueId": "0" });
     let first =
-        until("the closed ledgers to go", || match connection.ask(31, &queue, b"").number("offset") {
+        until("the closed ledgers to be deleted", || match connection.ask(31, &queue, b"").number("offset") {
             20 => Ok(20),
             other => Err(other),
         });
@@ -246,17 +248,17 @@ fn old_ledgers_go_and_offsets_stay() {
             bodies(&connection.ask(PULL, &pull("T", first, "4"), b"")),
             ["20", "21", "22", "23", "24"]
         );
-        // A group that is new begins where it is configured to.
+        // A new group has no offset, so it starts at its configured position.
         let group = json!({ "consumerGroup": "new", "topic": "T", "queueId": "0" });
         assert_eq!(connection.ask(14, &group, b"").code, 22);
     };
     check(&mut connection);
     let weir = weir.kill().start();
     let mut connection = connect(&weir);
-    // A start begins a ledger: what came before it may go, and the offsets go on.
+    // A restart opens a new ledger. Earlier ledgers can then be deleted, and the offsets continue.
     send(&mut connection, "25");
     assert_eq!(connection.ask(30, &queue, b"").number("offset"), 26);
-    until("all but the last to go", || match connection.ask(31, &queue, b"").number("offset") {
+    until("all but the last ledger to be deleted", || match connection.ask(31, &queue, b"").number("offset") {
         25 => Ok(()),
         other => Err(other),
     });
@@ -264,7 +266,7 @@ fn old_ledgers_go_and_offsets_stay() {
 }
 
 #[test]
-fn a_deleted_topic_is_gone_and_may_come_anew() {
+fn deleted_topic_can_be_recreated() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     (0..5).for_each(|n| send(&mut connection, &n.to_string()));

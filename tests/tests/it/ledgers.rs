@@ -1,4 +1,5 @@
-//! Ledgers over the wire and REST: what `internalStats` says is there, and what nobody needs goes.
+//! Ledgers, over the binary protocol and REST. `internalStats` matches what is stored, and fully acknowledged
+//! ledgers are deleted.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, entry, kind};
@@ -11,7 +12,8 @@ fn internal_stats(weir: &Weir) -> Value {
     weir.get("/admin/v2/persistent/public/default/ledgers/internalStats?metadata=false")
 }
 
-/// Entries and bytes of each ledger, the open one by what is said beside.
+/// Returns the entry count and size of each ledger. Those of the open ledger come from the `currentLedger`
+/// fields.
 fn ledgers(stats: &Value) -> Vec<(u64, u64)> {
     let number = |value: &Value| value.as_u64().unwrap();
     let mut ledgers: Vec<_> = stats["ledgers"]
@@ -20,13 +22,13 @@ fn ledgers(stats: &Value) -> Vec<(u64, u64)> {
         .iter()
         .map(|one| (number(&one["entries"]), number(&one["size"])))
         .collect();
-    assert_eq!(ledgers.pop(), Some((0, 0)), "the open one");
+    assert_eq!(ledgers.pop(), Some((0, 0)), "the open ledger should be listed as empty");
     ledgers.push((number(&stats["currentLedgerEntries"]), number(&stats["currentLedgerSize"])));
     ledgers
 }
 
 #[test]
-fn ledgers_are_told_truthfully_and_go_when_nobody_needs_them() {
+fn ledger_stats_are_accurate_and_consumed_ledgers_are_deleted() {
     let weir = Home::new()
         .set("storage.max-entries-per-ledger=3")
         .set("storage.min-ledger-age=0s")
@@ -48,7 +50,7 @@ fn ledgers_are_told_truthfully_and_go_when_nobody_needs_them() {
     }
     let first = ids[0].0;
     let expected: Vec<_> = (0..7).map(|n| (first + n / 3, n % 3)).collect();
-    assert_eq!(ids, expected, "an id is ledger and entry");
+    assert_eq!(ids, expected, "message IDs should consist of ledger and entry");
 
     let stats = internal_stats(&weir);
     let size = sent.len() as u64;
@@ -59,7 +61,8 @@ fn ledgers_are_told_truthfully_and_go_when_nobody_needs_them() {
     assert_eq!(stats["compactedLedger"]["ledgerId"], json!(-1));
     assert_eq!(stats["cursors"]["s"]["markDeletePosition"], json!("-1:-1"));
 
-    // Acknowledged up to the first of the second ledger: the first one goes, the second stays.
+    // Acknowledge up to the first entry of the second ledger. The first ledger is deleted and the second
+    // stays.
     client.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
     for _ in 0..4 {
         client.read_kind(kind::MESSAGE);
@@ -67,13 +70,13 @@ fn ledgers_are_told_truthfully_and_go_when_nobody_needs_them() {
     let (ledger, number) = ids[3];
     let id = Fields::new().int(1, ledger).int(2, number);
     client.send(kind::ACK, Fields::new().int(1, 2).int(2, 1).bytes(3, id.done()));
-    wait::until("the first ledger to go", || match ledgers(&internal_stats(&weir)) {
+    wait::until("the first ledger to be deleted", || match ledgers(&internal_stats(&weir)) {
         left if left == [(3, 3 * size), (1, size)] => Ok(()),
         left => Err(format!("{left:?}")),
     });
     drop(client);
 
-    // Sizes survive the end of the process; the next entry begins a new ledger.
+    // Sizes survive a restart, and the next entry opens a new ledger.
     let weir = weir.kill().start();
     assert_eq!(ledgers(&internal_stats(&weir)), [(3, 3 * size), (1, size)]);
     let mut client = Connection::open(weir.pulsar);
@@ -83,7 +86,7 @@ fn ledgers_are_told_truthfully_and_go_when_nobody_needs_them() {
 }
 
 #[test]
-fn a_partitioned_topic_has_no_ledgers_of_its_own() {
+fn partitioned_topic_has_no_ledgers() {
     let weir = Home::new().start();
     let base = "/admin/v2/persistent/public/default/parts";
     assert_eq!(weir.call("PUT", &format!("{base}/partitions"), b"2").status, 204);
@@ -95,7 +98,7 @@ fn a_partitioned_topic_has_no_ledgers_of_its_own() {
 }
 
 #[test]
-fn what_waits_at_a_subscription_is_summed_over_its_partitions() {
+fn partitioned_stats_sum_partition_backlogs() {
     let weir = Home::new().start();
     let base = "/admin/v2/persistent/public/default/parts";
     assert_eq!(weir.call("PUT", &format!("{base}/partitions"), b"2").status, 204);

@@ -1,4 +1,5 @@
-//! Answers as the client's property `do` tells it: every way to make a set, and every way to fail.
+//! Test lister controlled by the client property `do`. It covers every way to build a set and every way to
+//! fail.
 
 use std::hint::black_box;
 
@@ -28,13 +29,13 @@ impl TopicLister for AnyLister {
             "with-property" => Ok(topics.with_property(told("key")?, told("value")?)),
             "matching" => topics.matching(told("pattern")?),
             "not-matching" => topics.all().without(&topics.matching(told("pattern")?)?),
-            // Names, separated by blanks.
+            // The names are separated by spaces.
             "named" => topics.named(&told("names")?.split(' ').collect::<Vec<_>>()),
             "named-or-matching" => {
                 let named = topics.named(&told("names")?.split(' ').collect::<Vec<_>>())?;
                 named.unite(&topics.matching(told("pattern")?)?)
             }
-            // Reads names back: every other one, in pages of three.
+            // Reads the names in pages of three and selects every other one.
             "every-other" => {
                 let all = topics.all();
                 let mut names = Vec::new();
@@ -50,9 +51,9 @@ impl TopicLister for AnyLister {
             "mode" => topics.named(&[format!("persistent://{}/{:?}", request.namespace, request.mode)]),
             "error" => Err(Error::new("told to return an error")),
             "panic" => panic!("told to panic"),
-            // Longer than anybody waits.
+            // Sleeps longer than any timeout.
             "sleep" => {
-                #[expect(clippy::disallowed_methods, reason = "nothing ends a call of a library")]
+                #[expect(clippy::disallowed_methods, reason = "tests a native call, which cannot be interrupted")]
                 std::thread::sleep(std::time::Duration::from_secs(3600));
                 Ok(topics.all())
             }
@@ -62,7 +63,7 @@ impl TopicLister for AnyLister {
                     spins = black_box(spins.wrapping_add(1));
                 }
             }
-            // Holds more and more sets, a million at most.
+            // Accumulates up to a million sets.
             "hoard" => {
                 let mut sets = vec![topics.all()];
                 for _ in 0..1_000_000 {
@@ -70,7 +71,7 @@ impl TopicLister for AnyLister {
                 }
                 Ok(sets.swap_remove(0))
             }
-            // Holds more and more names of its own.
+            // Accumulates sets of names that the lister supplies itself.
             "hoard-names" => {
                 let mut sets = Vec::new();
                 for nth in 0..1000 {

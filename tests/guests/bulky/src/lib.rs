@@ -1,6 +1,7 @@
-//! Accepts messages whose payload, JSON or TOML and compressed or not, has a text that matches a regular
-//! expression. Only `make bench` builds it: a component of the size that common crates make, of which most
-//! is theirs.
+//! Large test filter that accepts messages whose payload contains a string matching a regular expression. The
+//! payload is JSON or TOML, optionally compressed.
+//!
+//! Only `make bench` builds it. It represents a component whose size is dominated by common crates.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -11,13 +12,13 @@ use serde_json::Value;
 use url::Url;
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export};
 
-/// What is looked for.
+/// Search settings.
 #[derive(Config)]
 struct Wanted {
     /// The regular expression.
     #[config(default = r"^[\p{Greek}\p{Cyrillic}\w]+@example\.com$")]
     pattern: String,
-    /// Whether case counts.
+    /// Whether to ignore case.
     #[config(default = false)]
     ignore_case: bool,
 }
@@ -43,13 +44,13 @@ impl MessageFilter for Bulky {
         let value = match serde_json::from_slice(&payload) {
             Ok(value) => value,
             Err(no_json) => toml::from_slice(&payload)
-                .map_err(|no_toml| Error::new(format_args!("no JSON: {no_json}; no TOML: {no_toml}")))?,
+                .map_err(|no_toml| Error::new(format_args!("the payload is neither JSON ({no_json}) nor TOML ({no_toml})")))?,
         };
         Ok(Verdict::accept_if(holds(&value, &self.pattern)))
     }
 }
 
-/// The payload, out of the frame that it is compressed in, if it is in one.
+/// Decompresses the payload if it starts with a known compression header.
 fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     let mut out = Vec::new();
     let read = match payload {
@@ -64,11 +65,11 @@ fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     Ok(out.into())
 }
 
-/// Whether any text in the value matches.
+/// Returns whether any string in the value matches.
 fn holds(value: &Value, pattern: &Regex) -> bool {
     match value {
         Value::String(text) => {
-            // An address counts as browsers write it.
+            // URLs are normalized before matching.
             let text = Url::parse(text).map_or(Cow::Borrowed(text.as_str()), |url| Cow::Owned(url.into()));
             pattern.is_match(&text).is_ok_and(|matches| matches)
         }

@@ -1,20 +1,20 @@
-//! Reads every field there is, and lets each bit of it decide: whoever judges the same messages through
-//! another form, and passes one value on wrongly, gets other answers.
+//! Test filter whose verdict depends on a hash of every message field. If an extension form passes any value
+//! incorrectly, its verdicts differ from those of the other forms.
 
 use std::time::Duration;
 
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export};
 
-/// What is read besides.
+/// Selects additional fields to read.
 #[derive(Config)]
 struct Fingerprint {
-    /// Properties that only the configuration names.
+    /// Additional properties, named only in the configuration.
     #[config(default)]
     also: Vec<String>,
     /// Whether payloads are read.
     #[config(default = true)]
     payload: bool,
-    /// Whether it asks whom messages are offered to.
+    /// Whether the subscription, the consumer and the redelivery count are read.
     #[config(default)]
     offer: bool,
 }
@@ -97,7 +97,7 @@ impl Fnv {
         self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     }
 
-    /// Missing is a byte, present another and the value: missing and empty differ.
+    /// Hashes a presence flag before the value, so that a missing value differs from an empty one.
     fn bytes(&mut self, bytes: Option<&[u8]>) {
         self.byte(u8::from(bytes.is_some()));
         let bytes = bytes.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Does what a message, or its configuration, tells it to: everything that an extension should not.
+//! Test filter that misbehaves as instructed by a message property or by its configuration.
 
 use std::collections::HashMap;
 use std::hint::black_box;
@@ -7,16 +7,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export, log};
 
-/// How the instance behaves apart from its messages.
+/// Behaviour of the instance outside message evaluation.
 #[derive(Config)]
 struct Settings {
-    /// What making it does.
+    /// Behaviour of the constructor.
     #[config(default = Making::Fine)]
     new: Making,
     /// Whether dropping it panics.
     #[config(default)]
     panic_in_drop: bool,
-    /// What `compare` accepts.
+    /// The text that the `compare` action accepts.
     wanted: Option<String>,
 }
 
@@ -71,20 +71,20 @@ impl MessageFilter for Misbehaving {
                 self.grow();
                 Ok(Verdict::Accept)
             }
-            // Copes without it, as long as a host refuses it so much.
+            // Tolerates a failed allocation, and accepts if the host denied it.
             "grow-in-vain" => Ok(Verdict::accept_if(Vec::<u8>::new().try_reserve_exact(1 << 30).is_err())),
             "sleep" => {
-                #[expect(clippy::disallowed_methods, reason = "a component must not be able to")]
+                #[expect(clippy::disallowed_methods, reason = "tests that a component cannot sleep")]
                 std::thread::sleep(ms);
                 Ok(Verdict::Accept)
             }
-            // Says that it has begun, takes its time, and answers as it is configured.
+            // Logs that it has started, sleeps, then returns a verdict that depends on the configuration.
             "compare" => {
                 let text = message.property("text").unwrap_or_default();
                 log::info(&format!("told to compare {text}"));
                 #[expect(
                     clippy::disallowed_methods,
-                    reason = "what is configured anew meanwhile is to be seen"
+                    reason = "lets the test change the configuration during the call"
                 )]
                 std::thread::sleep(ms);
                 Ok(Verdict::accept_if(self.settings.wanted.as_deref() == Some(text)))
@@ -92,7 +92,7 @@ impl MessageFilter for Misbehaving {
             "tell-time" => {
                 Ok(Verdict::accept_if(SystemTime::now() > UNIX_EPOCH && Instant::now() <= Instant::now()))
             }
-            // Each accepts if it gets at what lies outside.
+            // The next three actions accept the message if they can reach outside the sandbox.
             "read-a-file" => Ok(Verdict::accept_if(std::fs::read_dir("/").is_ok())),
             "listen" => {
                 Ok(Verdict::accept_if(TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).is_ok()))
@@ -100,25 +100,25 @@ impl MessageFilter for Misbehaving {
             "read-the-environment" => Ok(Verdict::accept_if(std::env::vars_os().next().is_some())),
             "recurse" => Ok(Verdict::accept_if(recurse(0) == 0)),
             "print" => {
-                #[expect(clippy::print_stdout, reason = "the host is to turn it into a log line")]
+                #[expect(clippy::print_stdout, reason = "tests that the host turns the output into a log line")]
                 {
                     println!("told to print");
                 }
                 Ok(Verdict::Accept)
             }
             "print-for-ever" => loop {
-                #[expect(clippy::print_stdout, reason = "the host is to cut it, and not to log it all")]
+                #[expect(clippy::print_stdout, reason = "tests that the host truncates the output")]
                 {
                     println!("told to print, again and again");
                 }
             },
-            // On a thread of its own, which a component cannot have.
+            // Panics on a new thread, which a component cannot spawn.
             "panic-elsewhere" => {
                 let elsewhere = std::thread::Builder::new().spawn(|| panic!("told to panic on a thread"));
                 let elsewhere = elsewhere.map_err(|error| Error::new(format_args!("no thread: {error}")))?;
                 Ok(Verdict::accept_if(elsewhere.join().is_err()))
             }
-            // Nothing wrong with it; std asks its host for a seed.
+            // Valid behaviour: `HashMap` makes std request a random seed from the host.
             "hash" => {
                 let counts = HashMap::from([(message.payload()?.len(), 1), (usize::MAX, 2)]);
                 Ok(Verdict::accept_if(counts.values().sum::<i32>() == 3))
@@ -134,7 +134,7 @@ impl MessageFilter for Misbehaving {
             "undeclared" => Ok(Verdict::accept_if(message.property("not-declared").is_some())),
             // Accepts a payload that has an even number of bytes.
             "payload" => Ok(Verdict::accept_if(message.payload()?.len().is_multiple_of(2))),
-            // Accepts the first message of an instance only.
+            // Accepts only the first message that the instance evaluates.
             "first" => Ok(Verdict::accept_if(self.judged == 1)),
             other => Err(Error::new(format_args!("told to do {other:?}, which it cannot"))),
         }
@@ -142,7 +142,7 @@ impl MessageFilter for Misbehaving {
 }
 
 impl Misbehaving {
-    /// Takes memory until there is none; a gigabyte at most, so that a native one is survived.
+    /// Allocates until memory runs out. Stops at 1 GiB so that the host survives the native form.
     fn grow(&mut self) {
         for _ in 0..1024 {
             self.hoard.push(black_box(vec![1; 1 << 20]));
@@ -156,7 +156,7 @@ impl Drop for Misbehaving {
     }
 }
 
-/// Thrown by a panic; panics once more when the one who caught it lets it go.
+/// Panic payload that panics again when it is dropped.
 struct PanicsInDrop;
 
 impl Drop for PanicsInDrop {
@@ -178,8 +178,8 @@ fn wait_for_ever() -> ! {
     }
 }
 
-/// Until the stack is used up; never ask a native library for it.
-#[expect(unconditional_recursion, reason = "it is to overflow the stack")]
+/// Recurses until the stack overflows. Never trigger this in the native form.
+#[expect(unconditional_recursion, reason = "overflows the stack on purpose")]
 fn recurse(depth: u64) -> u64 {
     black_box(recurse(black_box(depth + 1))) + 1
 }

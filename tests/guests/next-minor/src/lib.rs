@@ -1,5 +1,5 @@
-//! A filter that was built against the next minor of the contract, which adds a function that it may call
-//! and one that it has. It says whether a host of the first minor still takes it.
+//! Test filter built against the next minor version of the contract, which adds one import and one export. It
+//! checks that a host of the first minor version still loads it.
 
 use weir_plugin_api::{Error, Fields, Message, MessageFilter, Verdict, export};
 
@@ -16,7 +16,7 @@ impl MessageFilter for NextMinor {
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
         match message.property("do") {
-            // Only a host of the next minor answers this.
+            // Only a host of the next minor version implements this import.
             Some("batches") => Ok(Verdict::accept_if(batches() > 0)),
             other => Ok(Verdict::accept_if(other == Some("accept"))),
         }
@@ -28,7 +28,7 @@ fn batches() -> u64 {
     weir_plugin_api::component::v1_1::batches()
 }
 
-/// What the next minor adds natively is a function of the library, not of the host.
+/// In the native ABI, the next minor version adds a library function but no host function.
 #[cfg(not(target_family = "wasm"))]
 fn batches() -> u64 {
     1

@@ -1,16 +1,17 @@
-//! Lets each consumer have the messages of its region, and gives up on those that are asked for again and again.
+//! Test filter that delivers to each consumer the messages of its region, and filters out messages that are
+//! redelivered too often.
 
 use std::time::Duration;
 
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export};
 
-/// For how long it tries.
+/// Conditions for filtering out a message.
 #[derive(Config)]
 struct Region {
-    /// A message that was asked for again so often is rejected.
+    /// Redelivery count at which a message is filtered out.
     #[config(default = 3)]
     redeliveries: i64,
-    /// Messages whose payload ends with this are rejected, if it is not empty.
+    /// Payload suffix for which a message is filtered out. Ignored if empty.
     #[config(default)]
     but: String,
 }
@@ -38,7 +39,7 @@ impl MessageFilter for Region {
         }
         Ok(match message.property("region") == message.consumer_property("region") {
             true => Verdict::Accept,
-            // Not for this consumer: it is offered to the next one.
+            // The message is not for this consumer, so offer it to the next one.
             false => Verdict::Reschedule(Duration::ZERO),
         })
     }

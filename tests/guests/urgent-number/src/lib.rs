@@ -1,4 +1,4 @@
-//! What `urgent-west` does, with a property that the host reads as a number: measured beside it.
+//! Variant of `urgent-west` in which the host parses the priority as a number. Benchmarks compare the two.
 
 use weir_plugin_api::{Error, Fields, Message, MessageFilter, Verdict, export};
 

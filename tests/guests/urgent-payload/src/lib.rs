@@ -1,4 +1,4 @@
-//! What `urgent-west` does, and a look into the payload: measured beside it.
+//! Variant of `urgent-west` that also reads the payload. Benchmarks compare the two.
 
 use weir_plugin_api::{Error, Field, Fields, Message, MessageFilter, Verdict, export};
 

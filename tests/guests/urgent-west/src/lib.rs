@@ -1,4 +1,4 @@
-//! What `make bench` measures: two properties, one compared and one read as a number.
+//! Benchmark filter for `make bench`. It compares one property and parses another as a number.
 
 use weir_plugin_api::{Error, Fields, Message, MessageFilter, Verdict, export};
 

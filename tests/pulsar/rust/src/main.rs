@@ -1,4 +1,4 @@
-//! The stock Rust client, told what to do by lines: `tests/src/stock.rs` says which.
+//! Test driver for the stock Rust client. `tests/src/stock.rs` documents its line protocol.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
@@ -17,7 +17,7 @@ use regex::Regex;
 type Fields = HashMap<String, String>;
 type Answer = Result<String, Box<dyn Error>>;
 
-/// What was opened, by the names that the test gave.
+/// Open producers, consumers and readers, by the names that the test assigned.
 struct Client {
     pulsar: Pulsar<TokioExecutor>,
     producers: HashMap<String, Producer<TokioExecutor>>,
@@ -29,7 +29,7 @@ struct Client {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let url = std::env::args().nth(1).ok_or("a service URL is missing")?;
+    let url = std::env::args().nth(1).ok_or("missing service URL argument")?;
     let mut client = Client {
         pulsar: Pulsar::builder(url, TokioExecutor).build().await?,
         producers: HashMap::new(),
@@ -95,7 +95,7 @@ impl Client {
             }
             "receive" => return self.receive(name, Duration::from_millis(given["within"].parse()?)).await,
             "acknowledge" | "acknowledge-up-to" | "refuse" => {
-                let message = self.received.get(&given["payload"]).ok_or("was not received")?;
+                let message = self.received.get(&given["payload"]).ok_or("the message was not received")?;
                 let consumer = self.consumers.get_mut(name).ok_or("no such consumer")?;
                 match verb {
                     "acknowledge" => consumer.ack(message).await?,
@@ -117,7 +117,7 @@ impl Client {
                     self.readers.remove(name);
                 }
             }
-            // A reader cannot be asked whether there is more, and there are no transactions.
+            // This client has neither `hasMessageAvailable` on readers nor transactions.
             _ => return Ok("unable".to_owned()),
         }
         Ok("ok".to_owned())
@@ -128,7 +128,8 @@ impl Client {
     }
 
     async fn produce(&mut self, given: &Fields) -> Answer {
-        // Nor can it number messages itself, for which a producer's name is given.
+        // This client supports neither chunking nor explicit sequence IDs, which tests with a named producer
+        // need.
         if given.contains_key("chunked") || given.contains_key("name") {
             return Ok("unable".to_owned());
         }
@@ -144,7 +145,7 @@ impl Client {
             Some("snappy") => Compression::Snappy(Default::default()),
             _ => Compression::None,
         };
-        // One name, and another type of its one field.
+        // Both schemas have the same name and differ in the type of their only field.
         let schema = given.get("schema").map(|kind| Schema {
             name: "Order".to_owned(),
             schema_data: format!(
@@ -196,7 +197,7 @@ impl Client {
             consumer = consumer.with_dead_letter_policy(policy);
         }
         consumer = match given.get("pattern") {
-            // It looks in one namespace, which it has to be told.
+            // The client searches a single namespace, which must be set explicitly.
             Some(pattern) => {
                 let name = pattern.split_once("://").map_or(pattern.as_str(), |(_domain, name)| name);
                 let namespace = name.split('/').take(2).collect::<Vec<_>>().join("/");
@@ -217,7 +218,7 @@ impl Client {
             None => self.readers.get_mut(name).ok_or("no such consumer")?.try_next().boxed_local(),
         };
         let Ok(message) = tokio::time::timeout(within, next).await else { return Ok("nothing".to_owned()) };
-        let message = message?.ok_or("the consumer has ended")?;
+        let message = message?.ok_or("the consumer is closed")?;
         let payload = String::from_utf8(message.deserialize())?;
         let mut answer = format!("ok\tpayload={payload}\ttopic={}", message.topic);
         if let Some(key) = message.key() {

@@ -1,4 +1,5 @@
-//! What a client may be able to do, each thing tried by the same lines whatever the client.
+//! Client features of the compatibility matrix. Each is tested with the same driver commands for every
+//! client.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,8 +17,8 @@ pub(super) type Tried = Result<(), Unlike>;
 
 type Ability = fn(&mut Trial) -> Tried;
 
-/// The table's rows, in the order in which each client tries them. What a row opens as `pattern` stays open
-/// for the rows behind it.
+/// The rows of the table, in the order in which each client runs them. A consumer that a row opens as
+/// `pattern` stays open for the following rows.
 pub(super) const ABILITIES: [(&str, Ability); 43] = [
     ("sends and receives messages one by one", |t| in_order(t, "")),
     ("… in batches", |t| in_order(t, "\tbatch=3")),
@@ -64,30 +65,30 @@ pub(super) const ABILITIES: [(&str, Ability); 43] = [
     ("transactions", transactions),
 ];
 
-/// By then a client that is refused knows it. It has to start first, on a busy machine; an answer that does not come
-/// is waited for half a minute.
+/// Time within which a client must report a rejection. It allows for startup on a busy machine, and is
+/// shorter than the client's 30-second operation timeout.
 const LATEST: Duration = Duration::from_secs(20);
 
-/// Why a cell does not say yes.
+/// Reason why a feature test did not succeed.
 #[derive(Debug)]
 pub(super) enum Unlike {
-    /// The client has no such thing.
+    /// The client does not support the feature.
     Unable,
-    /// The client was told that it cannot have it.
+    /// The client reported an error.
     Error(String),
-    /// It was taken, and something else came of it.
+    /// The request was accepted, but the result was wrong.
     No(String),
-    /// The client has said nothing since.
+    /// The client stopped responding.
     Silent,
 }
 
 impl fmt::Display for Unlike {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unable => f.write_str("the client has no such thing"),
-            Self::Error(said) => write!(f, "the client says: {said}"),
+            Unable => f.write_str("the client does not support this feature"),
+            Self::Error(said) => write!(f, "client error: {said}"),
             No(seen) => f.write_str(seen),
-            Silent => f.write_str("the client says nothing any more"),
+            Silent => f.write_str("the client stopped responding"),
         }
     }
 }
@@ -102,29 +103,30 @@ impl From<Refused> for Unlike {
     }
 }
 
-/// One client that tries one ability after the other, in a name space of its own.
+/// State of one client that tests the features in sequence, in its own namespace.
 pub(super) struct Trial {
     pub(super) client: Session,
     pub(super) admin: SocketAddr,
-    /// As in `public/go`.
+    /// Namespace, such as `public/go`.
     pub(super) namespace: String,
-    /// The topic of the ability that is tried.
+    /// Topic for the current feature.
     pub(super) topic: String,
 }
 
 impl Trial {
     #[track_caller]
     fn ask(&mut self, line: &str) -> Result<Fields, Unlike> {
-        self.client.ask(line)?.ok_or_else(|| No(format!("nothing came at {line:?}")))
+        self.client.ask(line)?.ok_or_else(|| No(format!("{line:?} timed out")))
     }
 
-    /// Subscribes to the topic, as `consumer`.
+    /// Subscribes to the topic under the name `consumer`.
     fn subscribe(&mut self, options: &str) -> Tried {
         let topic = self.topic.clone();
         self.ask(&format!("consume\tas=consumer\ttopic={topic}\tsubscription=s{options}")).map(drop)
     }
 
-    /// Sends to the topic by a producer of its own. Each message is its payload and its other fields.
+    /// Sends messages to the topic with a new producer. Each message is its payload followed by its other
+    /// fields.
     fn send(&mut self, options: &str, messages: &[&str]) -> Tried {
         let topic = self.topic.clone();
         self.send_to(&topic, options, messages)
@@ -143,7 +145,7 @@ impl Trial {
         self.ask(&format!("receive\tas={name}\twithin={}", PATIENCE.as_millis()))
     }
 
-    /// The next messages are these, and each is acknowledged.
+    /// Expects these payloads next and acknowledges each of them.
     fn takes(&mut self, name: &str, payloads: &[&str]) -> Tried {
         for expected in payloads {
             let payload = self.receive(name)?["payload"].clone();
@@ -153,7 +155,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Closes the consumer, and subscribes as before.
+    /// Closes the consumer and subscribes again.
     fn comes_back(&mut self, options: &str) -> Tried {
         self.ask("close\tas=consumer")?;
         self.subscribe(options)
@@ -166,13 +168,13 @@ impl Trial {
         answer.unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
 
-    /// Where the admin address has a topic of its name space.
+    /// Returns the admin API path of a topic in the client's namespace.
     fn path(&self, topic: &str) -> String {
         let name = topic.rsplit('/').next().unwrap_or_default();
         format!("/admin/v2/persistent/{}/{name}", self.namespace)
     }
 
-    /// Waits until nothing of the topic is left to acknowledge.
+    /// Waits until the subscription's backlog is empty.
     fn finishes(&self) -> Tried {
         wait::within(PATIENCE, || self.is_finished())
     }
@@ -220,7 +222,7 @@ fn partitions(t: &mut Trial) -> Tried {
     payloads.sort_unstable();
     topics.sort();
     topics.dedup();
-    same("what came", &payloads, &(0..20).collect())?;
+    same("the set of received payloads", &payloads, &(0..20).collect())?;
     same("the number of partitions", &topics.len(), &3)
 }
 
@@ -236,7 +238,7 @@ fn acknowledges_one(t: &mut Trial) -> Tried {
     t.finishes()
 }
 
-/// The client waits for the response, so nobody has to wait for the backlog.
+/// The client waits for the acknowledgement receipt, so the backlog must be empty immediately.
 fn acknowledges_with_receipt(t: &mut Trial) -> Tried {
     t.subscribe("\treceipts=yes")?;
     t.send("", &["a", "b"])?;
@@ -256,7 +258,8 @@ fn acknowledges_one_of_a_batch(t: &mut Trial) -> Tried {
     t.finishes()
 }
 
-/// What is left of a batch comes again, and the application still has all of it from before.
+/// The rest of a batch is redelivered, and the application then acknowledges a message from the first
+/// delivery.
 fn acknowledges_one_from_before(t: &mut Trial) -> Tried {
     t.subscribe("\ttype=shared\tbatch-index=yes")?;
     t.send("\tbatch=6", &["a", "b", "c", "d", "e", "f"])?;
@@ -299,13 +302,14 @@ fn dead_letters(t: &mut Trial) -> Tried {
     t.ask(&format!("consume\tas=letters\ttopic={letters}\tsubscription=s"))?;
     t.subscribe(&format!("\ttype=shared\tdead-letters={letters}"))?;
     t.send("", &["a"])?;
-    // Some clients give it to the application once more, and move it only when it is refused again.
+    // Some clients deliver the message to the application once more, and dead-letter it only after another
+    // negative acknowledgement.
     let deadline = Instant::now() + PATIENCE;
     while t.client.ask("receive\tas=letters\twithin=50")?.is_none() {
         if t.client.ask("receive\tas=consumer\twithin=500")?.is_some() {
             t.ask("refuse\tas=consumer\tpayload=a")?;
         } else if Instant::now() > deadline {
-            return Err(No("it went nowhere".to_owned()));
+            return Err(No("the message did not reach the dead-letter topic".to_owned()));
         }
     }
     t.finishes()
@@ -316,9 +320,10 @@ fn retries(t: &mut Trial) -> Tried {
     t.ask(&format!("consume\tas=letters\ttopic={letters}\tsubscription=s"))?;
     t.subscribe(&format!("\ttype=shared\tretries=yes\tdead-letters={letters}"))?;
     t.send("", &["a"])?;
-    // Once put off, it comes again, from another topic; the next time it is a dead letter.
+    // After the first rescheduling, the message arrives from the retry topic. After the second, it is
+    // dead-lettered.
     for _ in 0..2 {
-        same("what comes", &t.receive("consumer")?["payload"].as_str(), &"a")?;
+        same("the received payload", &t.receive("consumer")?["payload"].as_str(), &"a")?;
         t.ask("later\tas=consumer\tpayload=a\tdelay=100")?;
     }
     t.takes("letters", &["a"])?;
@@ -339,29 +344,30 @@ fn reads(t: &mut Trial) -> Tried {
     let topic = t.topic.clone();
     t.ask(&format!("read\tas=reader\ttopic={topic}"))?;
     for expected in ["a", "b"] {
-        same("there is more", &t.ask("more\tas=reader")?["more"].as_str(), &"true")?;
+        same("message availability", &t.ask("more\tas=reader")?["more"].as_str(), &"true")?;
         same("the next message", &t.receive("reader")?["payload"].as_str(), &expected)?;
     }
-    same("there is more", &t.ask("more\tas=reader")?["more"].as_str(), &"false")
+    same("message availability", &t.ask("more\tas=reader")?["more"].as_str(), &"false")
 }
 
 fn goes_back(t: &mut Trial) -> Tried {
-    // Shared, since the Rust client stands in its own way: its old consumer comes back, and keeps the new one out.
+    // Use a shared subscription: after a seek, the Rust client's old consumer reconnects and would lock out
+    // the new one.
     t.subscribe("\ttype=shared")?;
     t.send("", &["a", "b"])?;
     t.takes("consumer", &["a", "b"])?;
     t.ask("rewind\tas=consumer")?;
     let mut again = [t.receive("consumer")?["payload"].clone(), t.receive("consumer")?["payload"].clone()];
     again.sort();
-    same("what comes again", &again, &["a".to_owned(), "b".to_owned()])
+    same("the set of payloads after the seek", &again, &["a".to_owned(), "b".to_owned()])
 }
 
-/// Two consumers of one subscription, and what each of them got of these messages.
+/// Sends messages to two consumers of one subscription and returns the payloads that each received.
 fn both(t: &mut Trial, how: &str, messages: &[&str]) -> Result<[Vec<String>; 2], Unlike> {
     parted(t, [how, how], messages)
 }
 
-/// The same, where each of the two subscribes in its own way.
+/// Like `two_consumers`, with separate subscribe options for each consumer.
 fn parted(t: &mut Trial, how: [&str; 2], messages: &[&str]) -> Result<[Vec<String>; 2], Unlike> {
     t.subscribe(how[0])?;
     let topic = t.topic.clone();
@@ -371,7 +377,7 @@ fn parted(t: &mut Trial, how: [&str; 2], messages: &[&str]) -> Result<[Vec<Strin
     let deadline = Instant::now() + PATIENCE;
     while shares[0].len() + shares[1].len() < messages.len() {
         if Instant::now() > deadline {
-            return Err(No(format!("only {shares:?} came")));
+            return Err(No(format!("only {shares:?} arrived")));
         }
         for (name, share) in ["consumer", "second"].iter().zip(&mut shares) {
             if let Some(message) = t.client.ask(&format!("receive\tas={name}\twithin=50"))? {
@@ -388,7 +394,7 @@ const EIGHT: [&str; 8] =
 
 fn shared(t: &mut Trial) -> Tried {
     let shares = both(t, "\ttype=shared", &EIGHT)?;
-    same("that one gets nothing", &shares.iter().any(Vec::is_empty), &false)?;
+    same("whether a consumer received nothing", &shares.iter().any(Vec::is_empty), &false)?;
     t.finishes()
 }
 
@@ -396,8 +402,8 @@ fn failover(t: &mut Trial) -> Tried {
     let shares = both(t, "\ttype=failover", &EIGHT)?;
     let (active, other) = if shares[0].is_empty() { ("second", "consumer") } else { ("consumer", "second") };
     let expected: Vec<String> = "abcdefgh".chars().map(String::from).collect();
-    same("what the active one gets", &shares.concat(), &expected)?;
-    same("that both get some", &shares.iter().all(|share| !share.is_empty()), &false)?;
+    same("the active consumer's share", &shares.concat(), &expected)?;
+    same("whether both consumers received messages", &shares.iter().all(|share| !share.is_empty()), &false)?;
     t.ask(&format!("close\tas={active}"))?;
     t.send("", &["i"])?;
     t.takes(other, &["i"])?;
@@ -411,16 +417,16 @@ fn key_shared(t: &mut Trial) -> Tried {
             let place = |payload: &str| share.iter().position(|one| one == payload);
             place(first).is_some() && place(first) < place(again)
         });
-        same("that a key stays with one, in order", &together, &true)?;
+        same("whether a key stays with one consumer, in order", &together, &true)?;
     }
     t.finishes()
 }
 
 fn key_shared_by_hashes(t: &mut Trial) -> Tried {
-    // The keys of the eight have the hashes 44179, 57879, 41396 and 52360: their Murmur3, modulo 65536.
+    // The four keys hash to 44179, 57879, 41396 and 52360 (Murmur3 modulo 65536).
     let hows = ["\ttype=key-shared\thashes=0-49151", "\ttype=key-shared\thashes=49152-65535"];
     let shares = parted(t, hows, &EIGHT)?;
-    same("what each gets", &shares.map(|share| share.concat()), &["aceg".to_owned(), "bdfh".to_owned()])?;
+    same("the distribution of messages", &shares.map(|share| share.concat()), &["aceg".to_owned(), "bdfh".to_owned()])?;
     t.finishes()
 }
 
@@ -434,7 +440,7 @@ fn filtered_as(t: &mut Trial, consumer: &str, producer: &str) -> Tried {
     t.finishes()
 }
 
-/// The client counts in the batch as it was delivered, which is not as it is stored.
+/// The client's batch indexes refer to the delivered batch, which differs from the stored one.
 fn acknowledges_one_filtered(t: &mut Trial) -> Tried {
     let by_index = "\ttype=shared\tbatch-index=yes";
     send_through_filter(t, by_index, "\tbatch=6")?;
@@ -447,7 +453,8 @@ fn acknowledges_one_filtered(t: &mut Trial) -> Tried {
     t.finishes()
 }
 
-/// Subscribes and sends six messages, each side with its options; a filter lets `b`, `d` and `f` through.
+/// Subscribes and sends six messages with the given consumer and producer options. A filter passes `b`, `d`
+/// and `f`.
 fn send_through_filter(t: &mut Trial, consumer: &str, producer: &str) -> Tried {
     if reference::broker().is_some() {
         return Err(Unable);
@@ -461,7 +468,7 @@ fn send_through_filter(t: &mut Trial, consumer: &str, producer: &str) -> Tried {
     t.send(producer, &delays)
 }
 
-/// Two consumers of one subscription, and a filter that lets each have the messages of its region.
+/// Two consumers share a subscription, and a filter gives each the messages of its region.
 fn for_each_its_own(t: &mut Trial) -> Tried {
     if reference::broker().is_some() {
         return Err(Unable);
@@ -487,16 +494,17 @@ fn reads_filtered(t: &mut Trial) -> Tried {
     t.send("\tbatch=3", &["a\t.delay=90", "b\t.delay=0", "c\t.delay=0", "d", "e", "f"])?;
     let topic = t.topic.clone();
     t.ask(&format!("read\tas=reader\ttopic={topic}"))?;
-    same("there is more", &t.ask("more\tas=reader")?["more"].as_str(), &"true")?;
+    same("message availability", &t.ask("more\tas=reader")?["more"].as_str(), &"true")?;
     same("the next message", &t.receive("reader")?["payload"].as_str(), &"a")?;
-    // A server that has not judged the rest in some seconds says that there may be more.
+    // If the server has not evaluated the remaining messages within a few seconds, it reports that there may
+    // be more.
     let mut more = t.ask("more\tas=reader")?;
     for _ in 0..5 {
         if more["more"] != "false" {
             more = t.ask("more\tas=reader")?;
         }
     }
-    same("there is more", &more["more"].as_str(), &"false")
+    same("message availability", &more["more"].as_str(), &"false")
 }
 
 fn by_pattern(t: &mut Trial) -> Tried {
@@ -508,24 +516,24 @@ fn by_pattern(t: &mut Trial) -> Tried {
     t.ask(&format!("consume\tas=pattern\tpattern={pattern}\tsubscription=s"))?;
     let mut received = [t.receive("pattern")?["payload"].clone(), t.receive("pattern")?["payload"].clone()];
     received.sort();
-    same("what came", &received, &["seen-first".to_owned(), "seen-second".to_owned()])
+    same("the set of received payloads", &received, &["seen-first".to_owned(), "seen-second".to_owned()])
 }
 
 fn sees_one_appear(t: &mut Trial) -> Tried {
     let topic = format!("persistent://{}/seen-third", t.namespace);
-    // Gone since the rows before: whoever looks for topics now sees both.
+    // Delete a topic of the previous row, so that the next discovery sees both a new and a deleted topic.
     let _ = t.call("DELETE", &format!("{}?force=true", t.path("seen-first")), &Value::Null).ok();
     t.send_to(&topic, "", &["new"])?;
-    same("what came", &t.receive("pattern")?["payload"].as_str(), &"new")
+    same("the received payload", &t.receive("pattern")?["payload"].as_str(), &"new")
 }
 
 fn sees_one_vanish(t: &mut Trial) -> Tried {
     let topic = format!("persistent://{}/seen-second", t.namespace);
     t.send_to(&topic, "", &["still here"])?;
-    same("what came", &t.receive("pattern")?["payload"].as_str(), &"still here")?;
+    same("the received payload", &t.receive("pattern")?["payload"].as_str(), &"still here")?;
     let listed = t.call("GET", &format!("/admin/v2/persistent/{}", t.namespace), &Value::Null).ok().json();
     let gone = format!("persistent://{}/seen-first", t.namespace);
-    same("that it is listed", &listed.as_array().is_some_and(|all| all.contains(&json!(gone))), &false)?;
+    same("whether the deleted topic is listed", &listed.as_array().is_some_and(|all| all.contains(&json!(gone))), &false)?;
     t.ask("close\tas=pattern").map(drop)
 }
 
@@ -538,10 +546,10 @@ fn sees_by_properties(t: &mut Trial) -> Tried {
     }
     let pattern = format!("persistent://{namespace}/ours-.*");
     t.ask(&format!("consume\tas=pattern\tpattern={pattern}\tsubscription=s\t.env=prod"))?;
-    same("what came", &t.receive("pattern")?["payload"].as_str(), &"ours-second")?;
-    // Nothing of the other, also after the client has looked again.
+    same("the received payload", &t.receive("pattern")?["payload"].as_str(), &"ours-second")?;
+    // Nothing may arrive from the other topic, even after another discovery.
     match t.client.ask("receive\tas=pattern\twithin=1500")? {
-        Some(more) => Err(No(format!("{more:?} came, too"))),
+        Some(more) => Err(No(format!("unexpected message {more:?}"))),
         None => t.ask("close\tas=pattern").map(drop),
     }
 }
@@ -550,10 +558,10 @@ fn chunks(t: &mut Trial) -> Tried {
     t.subscribe("")?;
     let large = "x".repeat(2 * MAX_MESSAGE);
     t.send("\tchunked=yes", &[&large])?;
-    same("the length of what came", &t.receive("consumer")?["payload"].len(), &large.len())
+    same("the payload length", &t.receive("consumer")?["payload"].len(), &large.len())
 }
 
-/// A filter goes by the end of the payload, which lies in the last chunk.
+/// The filter checks the end of the payload, which is in the last chunk.
 fn chunks_filtered(t: &mut Trial) -> Tried {
     if reference::broker().is_some() {
         return Err(Unable);
@@ -562,11 +570,11 @@ fn chunks_filtered(t: &mut Trial) -> Tried {
     let binding = json!({ "topic": t.topic, "subscription": "s", "filters": [filter] });
     let _ = t.call("PUT", "/weir/v1/bindings", &binding).ok();
     t.subscribe("")?;
-    // Packed it is still too large for one entry.
+    // Even compressed, the payload is too large for one entry.
     let noise = (0_u64..).map(|n| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     let large: String = noise.take(MAX_MESSAGE / 4).collect();
     t.send("\tchunked=yes\tcompression=zlib", &[&format!("{large}!"), &large, "small!", "small"])?;
-    same("the length of what came", &t.receive("consumer")?["payload"].len(), &large.len())?;
+    same("the payload length", &t.receive("consumer")?["payload"].len(), &large.len())?;
     same("the next message", &t.receive("consumer")?["payload"].as_str(), &"small")
 }
 
@@ -580,9 +588,9 @@ fn delayed(t: &mut Trial) -> Tried {
 fn alone(t: &mut Trial) -> Tried {
     let topic = t.topic.clone();
     t.ask(&format!("produce\tas=alone\ttopic={topic}\taccess=Exclusive"))?;
-    // One that would share it is told to come later, and some clients do, for minutes.
+    // A shared producer would get a retriable error, which some clients retry for minutes.
     match t.ask(&format!("produce\tas=another\ttopic={topic}\taccess=Exclusive")) {
-        Ok(_taken) => Err(No("another producer was taken".to_owned())),
+        Ok(_taken) => Err(No("a second producer was accepted".to_owned())),
         Err(Unlike::Error(_busy)) => t.ask("close\tas=alone").map(drop),
         Err(other) => Err(other),
     }
@@ -604,7 +612,7 @@ fn once(t: &mut Trial) -> Tried {
     tried
 }
 
-/// As a program does that has ended before it heard of the second one.
+/// Simulates a producer that restarts before it has received the receipt for its second message.
 fn sends_again(t: &mut Trial) -> Tried {
     t.subscribe("")?;
     t.send("\tname=one", &["a\tsequence=1", "b\tsequence=2"])?;
@@ -616,7 +624,7 @@ fn schemas(t: &mut Trial) -> Tried {
     let topic = t.topic.clone();
     t.ask(&format!("produce\tas=number\ttopic={topic}\tschema=number"))?;
     match t.ask(&format!("produce\tas=text\ttopic={topic}\tschema=text")) {
-        Ok(_taken) => Err(No("a schema that does not fit was taken".to_owned())),
+        Ok(_taken) => Err(No("an incompatible schema was accepted".to_owned())),
         Err(Unlike::Error(_incompatible)) => Ok(()),
         Err(other) => Err(other),
     }
@@ -632,9 +640,9 @@ fn non_persistent(t: &mut Trial) -> Tried {
 fn transactions(t: &mut Trial) -> Tried {
     let begun = Instant::now();
     match t.ask("begin\tas=transaction") {
-        // Said at once, and not when a timeout is over.
+        // The error must arrive promptly, not after a timeout.
         Err(Unlike::Error(said)) if !said.contains("transaction") || begun.elapsed() > LATEST => {
-            Err(No(format!("after {:?} the client says: {said}", begun.elapsed())))
+            Err(No(format!("after {:?}, the client reported: {said}", begun.elapsed())))
         }
         other => other.map(drop),
     }
