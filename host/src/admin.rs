@@ -1,8 +1,8 @@
-//! The admin address: Pulsar's REST as far as command line, listing and `pulsar-admin` need it, weir's own
-//! under `/weir/v1`, and `/metrics`.
+//! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
+//! need, weir's own API under `/weir/v1`, and `/metrics`.
 //!
-//! One file for each family of addresses. Errors are `{"reason": "…"}` everywhere, as Pulsar's; which
-//! status stands for which failure is decided in [`errors`] alone.
+//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The [`errors`]
+//! module maps errors to status codes.
 
 mod api;
 mod auth;
@@ -73,50 +73,51 @@ use errors::Refusal;
 use listener::Bounded;
 pub(crate) use starting::Start;
 
-/// What admin calls are answered from.
+/// State shared by all admin request handlers.
 pub(crate) struct Admin {
     pub(crate) broker: Arc<Broker>,
     pub(crate) extensions: Arc<Extensions>,
     pub(crate) listing: Arc<Listing>,
     pub(crate) bindings: Arc<Bindings>,
-    /// The topics of RocketMQ clients.
+    /// Topics used by RocketMQ clients.
     pub(crate) queues: Arc<Queues>,
     /// The embedded RocketMQ broker, if it runs.
     pub(crate) rocketmq: Option<Arc<crate::rocketmq::Service>>,
     pub(crate) config: Config,
-    /// What registrations must bring; `None` where nothing is needed.
+    /// Bearer token required for registrations, or `None` if they need no authentication.
     pub(crate) token: Option<Token>,
     pub(crate) advertised: Advertised,
-    /// Where the Pulsar listener is bound.
+    /// Local address of the Pulsar listener.
     pub(crate) pulsar: SocketAddr,
     pub(crate) metrics: Metrics,
-    /// Artifacts that may be taken in at one time; others wait unread.
+    /// Limits concurrent artifact uploads. Further uploads wait before their body is read.
     pub(crate) uploads: Semaphore,
-    /// Those who may follow log lines at one time.
+    /// Limits the clients that follow extension logs concurrently.
     pub(crate) followers: Arc<Semaphore>,
-    /// Replays that may be under way at one time.
+    /// Limits concurrent replays.
     pub(crate) replays: Arc<Semaphore>,
-    /// Ends what goes on as long as admin calls are served.
+    /// Cancelled on shutdown to end long-running responses.
     pub(crate) stop: CancellationToken,
-    /// Whether clients may come: set once everything is served, unset when a stop begins.
+    /// Readiness flag. Set once all listeners are serving, cleared when shutdown begins.
     pub(crate) ready: AtomicBool,
 }
 
-/// Uploads at one time: each holds an artifact of up to `plugins.max-artifact-size` in memory.
+/// Maximum concurrent uploads. Each holds an artifact of up to `plugins.max-artifact-size` in memory.
 pub(crate) const MAX_UPLOADS: usize = 4;
 
-/// Followers of log lines at one time, of which each keeps a connection.
+/// Maximum concurrent log followers. Each holds a connection.
 pub(crate) const MAX_FOLLOWERS: usize = 16;
 
-/// Replays at one time, of which each has a thread.
+/// Maximum concurrent replays. Each uses a thread.
 pub(crate) const MAX_REPLAYS: usize = 2;
 
 type Shared = axum::extract::State<Arc<Admin>>;
 
-/// Serves until `stop`, then ends once the calls under way are answered. Until [`open`], it says that weir starts.
+/// Serves requests until `stop` is cancelled, then waits for the requests in flight. Until [`open`] is
+/// called, responses report that weir is starting.
 ///
 /// # Errors
-/// When the listener fails.
+/// Fails if the listener fails.
 pub(crate) async fn serve(
     listener: TcpListener,
     limits: Limits,
@@ -130,17 +131,17 @@ pub(crate) async fn serve(
         .layer(middleware::from_fn(linger::read_to_the_end))
         .with_state(start);
     let service = service.into_make_service_with_connect_info::<SocketAddr>();
-    // Axum knows the peer's address behind its own wrapper only.
+    // Axum provides the peer address of a custom listener only through its `tap_io` wrapper.
     axum::serve(listener.tap_io(|_peer| ()), service).with_graceful_shutdown(stop.cancelled_owned()).await
 }
 
-/// Ends the start: from here on, calls are answered.
+/// Opens the startup gate so that requests reach the admin routes.
 pub(crate) fn open(start: &Start, admin: Arc<Admin>) {
     let (listing, broker) = (Arc::clone(&admin.listing), Arc::clone(&admin.broker));
     start.serve(router(admin, start.budget()), broker, listing);
 }
 
-/// All addresses.
+/// Builds the router with all routes and middleware.
 fn router(admin: Arc<Admin>, budget: Arc<BufferBudget>) -> Router {
     let body = admin.config.limits.admin_body.bytes();
     let with_token = middleware::from_fn_with_state(Arc::clone(&admin), auth::registrations);
@@ -157,7 +158,7 @@ fn router(admin: Arc<Admin>, budget: Arc<BufferBudget>) -> Router {
         .with_state(admin)
 }
 
-/// Weir's own about extensions and what they do, of which those that change something may need a token.
+/// Returns weir's extension management routes. The mutating ones may require a token.
 fn extending() -> Api {
     Api::new()
         .merge(extensions::routes())
@@ -169,14 +170,14 @@ fn extending() -> Api {
         .merge(trace::routes())
 }
 
-/// The whole table.
+/// Returns the complete route table.
 fn served(extending: Api) -> Api {
     Api::new()
         .nest(
             "/weir/v1",
             extending.merge(status::routes()).merge(rocketmq::routes()).merge(namespaces::all_topics()),
         )
-        .route("/metrics", get(metrics::show, "Figures for Prometheus"))
+        .route("/metrics", get(metrics::show, "Get Prometheus metrics"))
         .nest("/admin/v2", namespaces::routes().merge(brokers::routes()))
         .nest("/admin/v2/persistent", topics::routes(Domain::Persistent))
         .nest("/admin/v2/non-persistent", topics::routes(Domain::NonPersistent))
@@ -187,13 +188,13 @@ fn served(extending: Api) -> Api {
 async fn no_such_method(request: Request) -> Refusal {
     Refusal::new(
         axum::http::StatusCode::METHOD_NOT_ALLOWED,
-        format!("{} does not serve {}", request.uri().path(), request.method()),
+        format!("{} does not support the method {}", request.uri().path(), request.method()),
     )
 }
 
 async fn log(ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request, next: Next) -> Response {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let response = next.run(request).await;
-    debug!(%peer, %method, path, status = response.status().as_u16(), "admin call");
+    debug!(%peer, %method, path, status = response.status().as_u16(), "admin request");
     response
 }

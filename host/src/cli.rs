@@ -1,8 +1,8 @@
-//! The command line: one file for each family of commands.
+//! Command-line interface, with one file for each command group.
 //!
-//! Everything but `serve` and `config` asks a running weir, through `weir-client`. What is printed is a
-//! table for people or, with `-o json`, JSON for programs; errors too, which go to standard error. Exit codes:
-//! 0 done, 1 refused or failed, 2 wrong usage.
+//! All commands except `serve` and `config` call a running weir through `weir-client`. Output is a table, or
+//! JSON with `-o json`. Errors use the same format and go to standard error. Exit codes: 0 success, 1
+//! rejected or failed, 2 usage error.
 
 mod arguments;
 mod artifact;
@@ -34,8 +34,8 @@ use weir_client::{Admin, Client, ClientOptions};
 
 use crate::config::mistaken_for_the_command_line;
 
-/// A plugin host for message brokers: extensions decide which topics a client may see and which messages
-/// a subscription gets.
+/// A plugin host for message brokers: extensions decide which topics a client can see and which messages a
+/// subscription receives.
 #[derive(Debug, Parser)]
 #[command(
     name = "weir",
@@ -51,40 +51,40 @@ struct Cli {
     command: Command,
 }
 
-/// What every command takes.
+/// Options accepted by every command.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Options of every command")]
+#[command(next_help_heading = "Global options")]
 struct Global {
-    /// How to print: a table for people, JSON for programs.
+    /// Output format.
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Format::Table)]
     output: Format,
-    /// The admin address of the weir to ask [env: WEIR_URL] [default: http://127.0.0.1:8080]
+    /// Admin URL of the weir server [env: WEIR_URL] [default: http://127.0.0.1:8080]
     #[arg(long, global = true, value_name = "URL")]
     url: Option<String>,
-    /// Its Pulsar address [env: WEIR_SERVICE_URL] [default: pulsar://127.0.0.1:6650]
+    /// Pulsar service URL of the weir server [env: WEIR_SERVICE_URL] [default: pulsar://127.0.0.1:6650]
     #[arg(long, global = true, value_name = "URL")]
     service_url: Option<String>,
-    /// The token, which changes need where the admin address is not loopback [env: WEIR_TOKEN]
+    /// Admin token, required for changes if the admin address is not loopback [env: WEIR_TOKEN]
     #[arg(long, global = true, value_name = "TOKEN")]
     token: Option<String>,
 }
 
-/// Where a weir is asked that was started without a word about its addresses.
+/// URLs of a server that uses the default listen addresses.
 const URL: &str = "http://127.0.0.1:8080";
 const SERVICE_URL: &str = "pulsar://127.0.0.1:6650";
 
-/// In which form to print.
+/// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start weir: broker, listeners, extensions.
+    /// Run the weir server: broker, listeners and extensions.
     Serve(serve::Serve),
     /// Register, list and remove extensions.
     #[command(subcommand)]
@@ -92,44 +92,44 @@ enum Command {
     /// Bind filters to topics and subscriptions.
     #[command(subcommand)]
     Filter(filter::Filter),
-    /// List, create, change and delete topics.
+    /// List, create, update and delete topics.
     #[command(subcommand)]
     Topic(topic::Topic),
-    /// Look at messages that filters broke on too often; release or drop them.
+    /// Inspect, release or drop messages quarantined after repeated filter failures.
     #[command(subcommand)]
     Quarantine(quarantine::Quarantine),
-    /// Find out why a message was not delivered.
+    /// Diagnose why a message was not delivered.
     #[command(subcommand)]
     Message(message::Message),
-    /// Look at the topics of RocketMQ clients.
+    /// Inspect RocketMQ topics.
     #[command(subcommand)]
     Rocketmq(rocketmq::Rocketmq),
-    /// Publish messages: one for each line of standard input, or of a file.
+    /// Publish one message for each line of standard input or a file.
     Produce(produce::Produce),
-    /// Receive messages and print them.
+    /// Receive and print messages.
     Consume(consume::Consume),
     /// Inspect offloaded ledgers.
     #[command(subcommand)]
     Object(object::Object),
-    /// Check a configuration file, or print the configuration that would be used.
+    /// Check a configuration file, or print the effective configuration.
     #[command(subcommand)]
     Config(config::Config),
-    /// Print the completions of a shell.
+    /// Print a shell completion script.
     #[command(after_help = "Example:\n  weir completions bash > /etc/bash_completion.d/weir")]
     Completions {
-        /// Which shell.
+        /// Shell to generate completions for.
         shell: clap_complete::Shell,
     },
-    /// Compiles a component, or opens a library, within limits; started by weir for itself.
+    /// Internal: compile a component or probe a native library under resource limits.
     #[command(hide = true)]
     Child,
 }
 
-/// Runs the command that the process was started with.
+/// Parses the process arguments and runs the command.
 pub(crate) fn main() -> ExitCode {
     let Cli { global, command } = match Cli::try_parse() {
         Ok(cli) => cli,
-        // Wrong usage, with exit code 2; or what was asked for was help, with 0.
+        // Usage errors exit with code 2, and help requests with 0.
         Err(error) if error.use_stderr() && asks_for_json() => return output::wrong_usage(&error),
         Err(error) => output::escape_arguments(error).exit(),
     };
@@ -167,7 +167,7 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// Whether the arguments, which could not be read, ask for JSON.
+/// Returns whether arguments that failed to parse request JSON output.
 fn asks_for_json() -> bool {
     let arguments: Vec<String> =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
@@ -175,24 +175,24 @@ fn asks_for_json() -> bool {
     pairs || arguments.iter().any(|argument| matches!(&**argument, "-ojson" | "-o=json" | "--output=json"))
 }
 
-/// What is wrong with the environment of a command that asks a running weir: asking another one than was meant
-/// would be worse than asking none.
+/// Returns an error message if an environment variable looks like a misspelled CLI variable. Failing is safer
+/// than contacting the wrong server.
 fn mistaken_variable(global: &Global) -> Option<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     mistaken_for_the_command_line(names, &global.left_to_the_environment())
 }
 
-/// Runs a command that talks to a running weir.
+/// Runs a client command on a single-threaded runtime.
 fn on_runtime(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(command);
-    // A thread that still reads standard input does not keep the process.
+    // A thread still blocked on standard input must not keep the process alive.
     runtime.shutdown_background();
     result
 }
 
 impl Global {
-    /// The variables that stand for the options that were not given.
+    /// Returns the environment variables of the options that were not given.
     fn left_to_the_environment(&self) -> Vec<&'static str> {
         [("WEIR_URL", &self.url), ("WEIR_SERVICE_URL", &self.service_url), ("WEIR_TOKEN", &self.token)]
             .into_iter()
@@ -215,22 +215,22 @@ impl Global {
     }
 }
 
-/// What an option says, or else a variable of the environment, if that says anything.
+/// Returns the option's value, falling back to the environment variable `name` if it is not empty.
 fn given(option: Option<&String>, name: &str) -> anyhow::Result<Option<String>> {
     if let Some(option) = option {
         return Ok(Some(option.clone()));
     }
-    let text = |value: OsString| value.into_string().map_err(|_value| anyhow!("{name} is not text in UTF-8"));
+    let text = |value: OsString| value.into_string().map_err(|_value| anyhow!("{name} is not valid UTF-8"));
     variable(name).map(text).transpose()
 }
 
-/// A variable of the environment, if it says anything. Read here and not by the parser of arguments, which
-/// would show whatever a variable sets as part of what a command needs.
+/// Returns an environment variable unless it is empty. Variables are not read through clap, which would show
+/// an option set by a variable as part of the command's required usage.
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// Whether somebody looks at what goes to standard error, so that progress can be shown.
+/// Returns whether standard error is a terminal, so that progress can be shown.
 fn watched() -> bool {
     std::io::stderr().is_terminal()
 }
@@ -240,22 +240,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_holds_together() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn every_command_says_what_it_does_and_gives_an_example() {
+    fn every_command_has_a_description_and_an_example() {
         fn check(command: &clap::Command, path: &str) {
             for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help")
             {
                 let path = format!("{path} {}", sub.get_name());
-                assert!(sub.get_about().is_some(), "{path} does not say what it does");
+                assert!(sub.get_about().is_some(), "{path} has no description");
                 if sub.has_subcommands() {
                     check(sub, &path);
                 } else {
                     let after = sub.get_after_help().map(ToString::to_string).unwrap_or_default();
-                    assert!(after.contains(&path), "{path} gives no example of itself: {after:?}");
+                    assert!(after.contains(&path), "{path} has no example: {after:?}");
                 }
             }
         }
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_is_given_leaves_its_variable_alone() {
+    fn explicit_option_overrides_its_variable() {
         let left = |arguments: &[&str]| {
             let all = [&["weir", "extension", "list"][..], arguments].concat();
             Cli::try_parse_from(all).unwrap().global.left_to_the_environment()
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(left(&["--url", "http://x:1", "--token", "t"]), ["WEIR_SERVICE_URL"]);
     }
 
-    /// The words of a shell's line, of each command in it: `a | weir b 'c d'; weir e > f &`.
+    /// Splits a shell line such as `a | weir b 'c d'; weir e > f &` into the words of each command.
     fn commands(line: &str) -> Vec<Vec<String>> {
         let (mut commands, mut words) = (Vec::new(), vec![String::new()]);
         let mut quote = None;
@@ -292,7 +292,8 @@ mod tests {
         commands.into_iter().map(words).filter(|words| !words.is_empty()).collect()
     }
 
-    /// Whether a file that an example names is there after `make run`, whose samples lie in the drop folder.
+    /// Returns whether a file named in an example exists after `make run`, which puts the samples in the
+    /// plugin directory.
     fn is_there(file: &str) -> bool {
         let workspace = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let samples = std::fs::read_to_string(workspace.join("plugins/guests.mk")).unwrap();
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn every_example_can_be_run_as_it_stands() {
+    fn every_example_parses_and_names_existing_files() {
         fn check(command: &clap::Command, run: &mut Vec<String>) {
             let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             for line in after.lines().filter(|line| line.starts_with("  ")) {
@@ -314,7 +315,7 @@ mod tests {
                         let ending =
                             std::path::Path::new(word).extension().and_then(|ending| ending.to_str());
                         if matches!(ending, Some("toml" | "wasm" | "so" | "json" | "jsonl" | "md" | "txt")) {
-                            assert!(is_there(word), "{line}: there is no {word}");
+                            assert!(is_there(word), "{line}: {word} does not exist");
                         }
                     }
                     run.push(words.join(" "));

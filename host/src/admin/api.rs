@@ -1,5 +1,7 @@
-//! The table of what the admin address serves: each call with its handler and a sentence. The routes are made from it, and
-//! so is the OpenAPI page, `/openapi.json`: what is served is described, and the other way round.
+//! Route builder for the admin API.
+//!
+//! Each operation is declared with its handler and a summary. The router and the OpenAPI document,
+//! `/openapi.json`, are both generated from these declarations, so they cannot diverge.
 
 use std::sync::Arc;
 
@@ -12,22 +14,22 @@ use serde_json::{Map, Value, json};
 
 use super::Admin;
 
-/// A call as the page describes it.
+/// An API operation as described in the OpenAPI document.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) method: &'static str,
-    /// With names in braces, as in `/clusters/{cluster}`.
+    /// Path template, such as `/clusters/{cluster}`.
     pub(super) path: String,
     summary: &'static str,
-    /// The parameters behind its `?`.
+    /// Names of the query parameters.
     pub(super) query: &'static [&'static str],
-    /// What is in its body.
+    /// Description of the request body.
     body: Option<&'static str>,
     /// Whether `listing.memory` bounds its response.
     pub(super) is_listing: bool,
 }
 
-/// What is served at one address, a method each.
+/// The operations of one path, one for each HTTP method.
 pub(super) struct Calls {
     router: MethodRouter<Arc<Admin>>,
     calls: Vec<Call>,
@@ -36,7 +38,7 @@ pub(super) struct Calls {
 macro_rules! methods {
     ($($function:ident $method:literal),*) => {
         $(
-            /// An address whose first method this is, with what it does.
+            /// Creates a route with this HTTP method, its handler and its summary.
             pub(super) fn $function<H: Handler<T, Arc<Admin>>, T: 'static>(handler: H, summary: &'static str) -> Calls {
                 Calls { router: MethodRouter::new(), calls: Vec::new() }.$function(handler, summary)
             }
@@ -44,7 +46,7 @@ macro_rules! methods {
 
         impl Calls {
             $(
-                /// Adds a method, with what it does.
+                /// Adds this HTTP method with its handler and summary.
                 pub(super) fn $function<H: Handler<T, Arc<Admin>>, T: 'static>(
                     mut self,
                     handler: H,
@@ -64,26 +66,26 @@ macro_rules! methods {
 methods!(get "get", put "put", post "post", delete "delete");
 
 impl Calls {
-    /// The parameters that the last method takes.
+    /// Declares the query parameters of the most recently added method.
     pub(super) fn query(mut self, names: &'static [&'static str]) -> Self {
-        self.calls.last_mut().expect("there is a method").query = names;
+        self.calls.last_mut().expect("a route has at least one method").query = names;
         self
     }
 
     /// Marks the last method as a topic listing, whose response `listing.memory` bounds.
     pub(super) fn listing(mut self) -> Self {
-        self.calls.last_mut().expect("there is a method").is_listing = true;
+        self.calls.last_mut().expect("a route has at least one method").is_listing = true;
         self
     }
 
-    /// What the last method has in its body.
+    /// Describes the request body of the most recently added method.
     pub(super) fn body(mut self, what: &'static str) -> Self {
-        self.calls.last_mut().expect("there is a method").body = Some(what);
+        self.calls.last_mut().expect("a route has at least one method").body = Some(what);
         self
     }
 }
 
-/// Addresses, and what is served there.
+/// A router together with the descriptions of its operations.
 #[derive(Default)]
 pub(super) struct Api {
     router: Router<Arc<Admin>>,
@@ -95,7 +97,7 @@ impl Api {
         Self::default()
     }
 
-    /// Adds an address.
+    /// Adds a route.
     pub(super) fn route(mut self, path: &str, of: Calls) -> Self {
         self.router = self.router.route(path, of.router);
         self.calls.extend(of.calls.into_iter().map(|call| Call { path: path.to_owned(), ..call }));
@@ -108,7 +110,7 @@ impl Api {
         self
     }
 
-    /// Adds what is served below an address.
+    /// Adds the routes of `other` under a path prefix.
     pub(super) fn nest(mut self, prefix: &str, other: Self) -> Self {
         self.router = self.router.nest(prefix, other.router);
         let below = |call: Call| Call { path: format!("{prefix}{}", call.path), ..call };
@@ -116,20 +118,20 @@ impl Api {
         self
     }
 
-    /// Puts layers around the routes.
+    /// Transforms the router, for example to add middleware.
     pub(super) fn map(mut self, layered: impl FnOnce(Router<Arc<Admin>>) -> Router<Arc<Admin>>) -> Self {
         self.router = layered(self.router);
         self
     }
 
-    /// The table.
+    /// Returns all declared operations.
     pub(super) fn calls(&self) -> &[Call] {
         &self.calls
     }
 
-    /// The routes, and one for the page about all of them, itself among them.
+    /// Returns the router with an added route for the OpenAPI document, which also describes itself.
     pub(super) fn with_page(mut self) -> Router<Arc<Admin>> {
-        let itself = get(|| async {}, "This page, in OpenAPI 3.1");
+        let itself = get(|| async {}, "Get this OpenAPI 3.1 document");
         self.calls.extend(itself.calls.into_iter().map(|call| Call { path: PAGE.to_owned(), ..call }));
         let page = Bytes::from(document(&self.calls).to_string());
         let page = move || async move { ([(header::CONTENT_TYPE, "application/json")], page) };
@@ -137,10 +139,9 @@ impl Api {
     }
 }
 
-/// Where the page is.
 const PAGE: &str = "/openapi.json";
 
-/// The page, in OpenAPI 3.1.
+/// Builds the OpenAPI 3.1 document.
 pub(super) fn document(calls: &[Call]) -> Value {
     let mut paths = Map::new();
     for call in calls {
@@ -154,8 +155,8 @@ pub(super) fn document(calls: &[Call]) -> Value {
             "tags": [tag(path)],
             "parameters": parameters,
             "responses": {
-                "2XX": { "description": "Done." },
-                "default": { "description": "Refused.", "content": { "application/json": {
+                "2XX": { "description": "Success." },
+                "default": { "description": "Error.", "content": { "application/json": {
                     "schema": { "$ref": "#/components/schemas/Refusal" },
                 } } },
             },
@@ -171,7 +172,7 @@ pub(super) fn document(calls: &[Call]) -> Value {
         "info": {
             "title": "weir",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Pulsar's admin REST as far as weir serves it, and weir's own under /weir/v1.",
+            "description": "The supported subset of Pulsar's admin REST API, and weir's own API under /weir/v1.",
         },
         "paths": paths,
         "components": { "schemas": { "Refusal": {
@@ -182,7 +183,7 @@ pub(super) fn document(calls: &[Call]) -> Value {
     })
 }
 
-/// What calls are grouped by: `persistent`, `tenants`, `extensions`.
+/// Returns the OpenAPI tag that groups a path, such as `persistent`, `tenants` or `extensions`.
 fn tag(path: &str) -> &str {
     let mut parts = path.split('/').skip(1);
     match parts.next() {
@@ -198,9 +199,9 @@ mod tests {
     use super::super::{extending, parameters, served};
     use super::*;
 
-    /// A route that is made elsewhere would have no page.
+    /// A route created outside the builder would be missing from the OpenAPI document.
     #[test]
-    fn routes_are_made_from_the_table_alone() {
+    fn all_routes_use_the_builder() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/admin");
         let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
         let makes_routes = files.filter(|file| {
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_says_what_each_call_takes() {
+    fn openapi_document_lists_operations_and_parameters() {
         let calls = served(extending()).calls;
         let page = document(&calls);
         assert_eq!(
@@ -228,7 +229,7 @@ mod tests {
         assert_eq!(
             taken,
             parameters::TAKEN.iter().copied().collect(),
-            "the same as those that are let through"
+            "declared query parameters must match the accepted ones"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Who may change extensions, bindings and configurations: whoever brings the token, where there is one.
+//! Token authentication for changes to extensions, bindings and configurations. It applies only if the server
+//! has a token.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use super::errors::Refusal;
 use super::{Admin, Shared};
 
-/// Lets calls that only read pass, and calls that change something if they bring the token.
+/// Middleware that requires the token for every method except GET and HEAD.
 pub(super) async fn registrations(State(admin): Shared, request: Request, next: Next) -> Response {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     match check(&admin, request.headers()) {
@@ -20,8 +21,8 @@ pub(super) async fn registrations(State(admin): Shared, request: Request, next: 
     }
 }
 
-/// A call that may change extensions, bindings and configurations: for those of Pulsar's that do, among others that do
-/// not.
+/// Extractor that requires the token. Used by the few routes of Pulsar's API that change extensions, bindings
+/// or configurations.
 pub(super) struct MayChange;
 
 impl FromRequestParts<Arc<Admin>> for MayChange {
@@ -36,15 +37,17 @@ fn check(admin: &Admin, headers: &HeaderMap) -> Result<(), Refusal> {
     let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let reason = match header.and_then(bearer) {
         Some(offered) if token.matches(offered) => return Ok(()),
-        Some(_) => "the token is not the one of this weir",
+        Some(_) => "invalid admin token",
         None => {
-            "changes of extensions, bindings and configurations need the token of this weir (\"Authorization: Bearer TOKEN\")"
+            "changing extensions, bindings or configurations requires the admin token \
+                 (\"Authorization: Bearer TOKEN\")"
         }
     };
     Err(Refusal::new(StatusCode::UNAUTHORIZED, reason))
 }
 
-/// The token of an `Authorization` header; `None` if its scheme is another. Schemes have no case: RFC 9110.
+/// Returns the token of an `Authorization` header, or `None` for a scheme other than `Bearer`. Schemes are
+/// case-insensitive (RFC 9110).
 fn bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.trim().split_once(' ')?;
     scheme.eq_ignore_ascii_case("Bearer").then_some(token.trim())
@@ -55,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_scheme_has_no_case_and_the_token_has_one() {
+    fn scheme_is_case_insensitive_and_token_keeps_its_case() {
         for (header, token) in [
             ("Bearer Abc", Some("Abc")),
             ("bearer Abc", Some("Abc")),

@@ -1,6 +1,7 @@
-//! What is done to all topics of a namespace, and small answers about one broker that Pulsar has and clients ask for.
+//! Namespace-wide operations, and minor Pulsar endpoints that clients call and that are trivial on a single
+//! broker.
 //!
-//! Source of addresses and forms: Pulsar's `Namespaces` and `PersistentTopics`.
+//! Source of paths and formats: Pulsar's `Namespaces` and `PersistentTopics`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,40 +20,40 @@ use super::namespaces::exists;
 use super::topics::info;
 use super::{Admin, Shared};
 
-/// Those of namespaces, under `/admin/v2`.
+/// Returns the namespace routes, mounted under `/admin/v2`.
 pub(super) fn of_namespaces() -> Api {
     Api::new()
         .route(
             "/namespaces/{tenant}/{namespace}/clearBacklog",
-            post(clear_all, "Set every subscription of a namespace behind the last message"),
+            post(clear_all, "Clear the backlog of all subscriptions in a namespace"),
         )
         .route(
             "/namespaces/{tenant}/{namespace}/clearBacklog/{subscription}",
-            post(clear, "Set the subscriptions of this name behind the last message"),
+            post(clear, "Clear the backlog of the named subscription on all topics of a namespace"),
         )
         .route(
             "/namespaces/{tenant}/{namespace}/unsubscribe/{subscription}",
-            post(unsubscribe, "Delete the subscriptions of this name that have no consumers"),
+            post(unsubscribe, "Delete the named subscription from all topics of a namespace; it must have no consumers"),
         )
-        .route("/namespaces/{tenant}/{namespace}/bundles", get(bundles, "One bundle: there is one broker"))
-        .route("/namespaces/{tenant}/{namespace}/replication", get(clusters, "The clusters of a namespace"))
-        .route("/namespaces/{tenant}/{namespace}/permissions", get(permissions, "None: there are no roles"))
+        .route("/namespaces/{tenant}/{namespace}/bundles", get(bundles, "Get the bundles of a namespace (always one)"))
+        .route("/namespaces/{tenant}/{namespace}/replication", get(clusters, "Get the replication clusters of a namespace"))
+        .route("/namespaces/{tenant}/{namespace}/permissions", get(permissions, "Get namespace permissions (always empty: roles are not supported)"))
 }
 
-/// Those of topics, under `/admin/v2/{domain}`.
+/// Returns the topic routes, mounted under `/admin/v2/{domain}`.
 pub(super) fn of_topics() -> Api {
     Api::new()
         .route(
             "/{tenant}/{namespace}/{topic}/permissions",
-            get(topic_permissions, "None: there are no roles"),
+            get(topic_permissions, "Get topic permissions (always empty: roles are not supported)"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/createMissedPartitions",
-            post(missed_partitions, "Nothing to do: all partitions of a topic are there"),
+            post(missed_partitions, "Create missing partitions (no effect: all partitions always exist)"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/partitioned-internalStats",
-            get(partitioned_internal_stats, "What each partition tells of its ledgers and cursors"),
+            get(partitioned_internal_stats, "Get the internal stats (ledgers and cursors) of each partition"),
         )
 }
 
@@ -61,7 +62,7 @@ struct Of {
     subscription: String,
 }
 
-/// The topics that store something, partitions one by one.
+/// Returns the persistent topics of a namespace, with each partition as a separate topic.
 async fn topics(admin: &Admin, namespace: &NamespaceName) -> Result<Vec<Arc<Topic>>, Refusal> {
     let mut topics = Vec::new();
     for topic in admin.broker.list(namespace)? {
@@ -77,7 +78,7 @@ async fn topics(admin: &Admin, namespace: &NamespaceName) -> Result<Vec<Arc<Topi
         for name in names {
             match admin.broker.topic(&name, false).await {
                 Ok(topic) => topics.push(topic),
-                // Deleted since it was listed.
+                // The topic was deleted after it was listed.
                 Err(BrokerError::TopicNotFound(_)) => {}
                 Err(other) => return Err(other.into()),
             }

@@ -1,4 +1,4 @@
-//! Bindings: which filters stand between which topics and subscriptions.
+//! Admin routes for bindings, which attach filters to topics and subscriptions.
 
 use axum::Json;
 use axum::extract::State;
@@ -15,32 +15,32 @@ use super::no_body::NoBody;
 
 pub(super) fn routes() -> Api {
     const WHICH: &[&str] = &["topic", "pattern", "group", "subscription"];
-    let calls = get(list, "All bindings")
-        .put(put, "Put filters between topics and a subscription")
+    let calls = get(list, "List bindings")
+        .put(put, "Create or replace a binding")
         .body("a binding: {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}")
-        .delete(remove, "Take a binding away")
+        .delete(remove, "Delete a binding")
         .query(WHICH);
     Api::new().route("/bindings", calls)
 }
 
-/// Which binding is meant.
+/// Query parameters that identify a binding.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Which {
     topic: Option<TopicName>,
     pattern: Option<String>,
-    /// `topic@group`, of RocketMQ.
+    /// RocketMQ `topic@group`.
     group: Option<String>,
     subscription: Option<String>,
 }
 
-/// A binding as it is sent.
+/// Request body that defines a binding.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Written {
     topic: Option<TopicName>,
     pattern: Option<String>,
-    /// `topic@group`, of RocketMQ.
+    /// RocketMQ `topic@group`.
     group: Option<String>,
     subscription: Option<String>,
     filters: Vec<FilterRef>,
@@ -52,10 +52,10 @@ async fn list(State(admin): Shared) -> Json<Vec<Binding>> {
     Json(admin.bindings.list())
 }
 
-/// Sets a binding, or replaces the one of the same target and subscription. In force, and kept, when
-/// this is answered.
+/// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
+/// persisted before the response is sent.
 async fn put(State(admin): Shared, Sent(body): Sent) -> Result<StatusCode, Refusal> {
-    let expected = "a binding, as in {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
+    let expected = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
     let written: Written = from_json(&body, expected)?;
     let binding = Binding {
         target: target(written.topic, written.pattern, written.group)?,
@@ -76,7 +76,7 @@ async fn remove(
     let target = target(which.topic, which.pattern, which.group)?;
     match admin.broker.remove_binding(&target, which.subscription.as_deref()).await? {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(Refusal::not_found(format!("there is no such binding of {target}"))),
+        false => Err(Refusal::not_found(format!("no such binding for {target}"))),
     }
 }
 
@@ -89,7 +89,7 @@ fn target(
         (Some(topic), None, None) => Ok(Target::Topic(topic)),
         (None, Some(pattern), None) => Ok(Target::Pattern(pattern)),
         (None, None, Some(group)) => Ok(Target::Group(group)),
-        (None, None, None) => Err(Refusal::bad_request("neither topic, pattern nor group is given")),
-        _ => Err(Refusal::bad_request("more than one of topic, pattern and group is given; expected one")),
+        (None, None, None) => Err(Refusal::bad_request("one of topic, pattern or group is required")),
+        _ => Err(Refusal::bad_request("only one of topic, pattern and group may be specified")),
     }
 }

@@ -1,4 +1,4 @@
-//! Clusters and brokers: there is one of each, and this is it.
+//! Pulsar's cluster and broker routes. weir reports one cluster with itself as the only broker.
 
 use axum::Json;
 use axum::extract::State;
@@ -13,17 +13,17 @@ use super::{Admin, Shared, status};
 
 pub(super) fn routes() -> Api {
     Api::new()
-        .route("/clusters", get(clusters, "The clusters: there is one"))
-        .route("/clusters/{cluster}", get(cluster, "Where a cluster is served"))
-        .route("/brokers", get(brokers, "The brokers: there is one"))
-        .route("/brokers/{cluster}", get(brokers_of, "The brokers of a cluster"))
-        .route("/brokers/leaderBroker", get(leader, "The broker that leads the others"))
-        .route("/brokers/version", get(version, "The version of weir"))
-        .route("/brokers/configuration", get(no_names, "Settings that can be changed while it runs: none"))
-        .route("/brokers/configuration/values", get(no_values, "Such settings that were changed: none"))
-        .route("/brokers/configuration/runtime", get(runtime, "Of Pulsar's settings, the cluster's name"))
-        .route("/brokers/health", get(health, "Whether clients may come").query(&["brokerId"]))
-        .route("/brokers/ready", get(health, "The same").query(&["brokerId"]))
+        .route("/clusters", get(clusters, "List clusters (always one)"))
+        .route("/clusters/{cluster}", get(cluster, "Get the service URLs of a cluster"))
+        .route("/brokers", get(brokers, "List brokers (always one)"))
+        .route("/brokers/{cluster}", get(brokers_of, "List the brokers of a cluster"))
+        .route("/brokers/leaderBroker", get(leader, "Get the leader broker"))
+        .route("/brokers/version", get(version, "Get the weir version"))
+        .route("/brokers/configuration", get(no_names, "List dynamic configuration keys (always empty)"))
+        .route("/brokers/configuration/values", get(no_values, "Get dynamic configuration values (always empty)"))
+        .route("/brokers/configuration/runtime", get(runtime, "Get the runtime configuration (only clusterName)"))
+        .route("/brokers/health", get(health, "Check broker health (same as readiness)").query(&["brokerId"]))
+        .route("/brokers/ready", get(health, "Check broker readiness").query(&["brokerId"]))
 }
 
 async fn clusters(State(admin): Shared) -> Json<Vec<String>> {
@@ -42,7 +42,7 @@ async fn cluster(State(admin): Shared, One(cluster): One) -> Result<Json<Value>,
     Ok(Json(json!({ "serviceUrl": "", "brokerServiceUrl": "" })))
 }
 
-/// As whoever asks has reached it.
+/// Returns the `Host` header, which is the address that the client used to reach weir.
 fn host(headers: &HeaderMap) -> String {
     headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned()
 }
@@ -77,7 +77,7 @@ async fn no_values() -> Json<Value> {
     Json(json!({}))
 }
 
-/// `pulsar-admin clusters list` asks which one it is talking to.
+/// `pulsar-admin clusters list` calls this to identify the current cluster.
 async fn runtime(State(admin): Shared) -> Json<Value> {
     Json(json!({ "clusterName": admin.config.broker.cluster }))
 }
@@ -89,13 +89,13 @@ struct HealthParams {
     broker_id: String,
 }
 
-/// Pulsar's readiness address: `ok`, or 503 with the reason that weir's own gives.
+/// Pulsar's readiness endpoint. Returns `ok`, or 503 with the same reason as `/weir/v1/ready`.
 async fn health(
     State(admin): Shared,
     Params(HealthParams { broker_id }): Params<HealthParams>,
     headers: HeaderMap,
 ) -> Result<&'static str, Refusal> {
-    // The list of brokers gives the admin address as the id, and a lookup gives the Pulsar address.
+    // The broker list reports the admin address as the broker ID, and a lookup reports the Pulsar address.
     if !["", &host(&headers), &admin.pulsar_address()].contains(&broker_id.as_str()) {
         return Err(Refusal::not_found(format!("broker {broker_id:?} does not exist")));
     }

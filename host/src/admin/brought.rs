@@ -1,4 +1,6 @@
-//! The policies that a new namespace brings, and those that it has, in one object. Source: Pulsar's `Policies`.
+//! Namespace policies as a single object, as sent when a namespace is created and returned when it is read.
+//!
+//! Source: Pulsar's `Policies`.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +13,13 @@ use super::errors::Refusal;
 use super::names::from_json;
 use super::{Admin, message_ttl, offload, retention, schemas};
 
-/// What says how a namespace is spread over brokers.
+/// Fields that distribute a namespace over brokers. They are ignored because there is only one broker.
 const OF_ONE_BROKER: &[&str] = &["bundles"];
 
-/// The clusters that a namespace is in: there is one.
+/// Fields that list the clusters of a namespace. They may name only the local cluster.
 const CLUSTERS: &[&str] = &["replication_clusters", "allowed_clusters"];
 
-/// What else clients send where nobody has said anything: up to 2.7 two of them were other than nothing.
+/// Default values that clients send for unset policies. Up to Pulsar 2.7, two of them had non-empty defaults.
 const UNSAID: &[(&str, &str)] = &[
     ("deleted", "false"),
     ("encryption_required", "false"),
@@ -29,7 +31,7 @@ const UNSAID: &[(&str, &str)] = &[
     ("subscription_auth_mode", "\"None\""),
 ];
 
-/// What a new namespace brings, as it is kept.
+/// Initial policies of a new namespace, in their stored form.
 #[derive(Default)]
 pub(super) struct Brought {
     topics: TopicPolicy,
@@ -45,7 +47,7 @@ struct Policies {
     deduplication: Option<bool>,
     schema_compatibility_strategy: Option<schemas::Said>,
     offload_policies: Option<offload::Policies>,
-    /// -1 says nothing. What `offload_policies` says of the same counts less.
+    /// -1 means unset. These fields take precedence over the same settings in `offload_policies`.
     offload_threshold: Option<i64>,
     offload_threshold_in_seconds: Option<i64>,
     offload_deletion_lag_ms: Option<i64>,
@@ -54,29 +56,30 @@ struct Policies {
 }
 
 impl Brought {
-    /// Takes what weir has a policy for. A client sends a whole object, with nothing said in most of it.
+    /// Parses the policies that weir supports. Clients send the complete object, with most fields unset.
     ///
     /// # Errors
-    /// When something else is said: whoever did would rely on it.
+    /// Fails if any other policy is set, because the client would rely on it being enforced.
     pub(super) fn read(admin: &Admin, body: &[u8]) -> Result<Self, Refusal> {
         let body = body.trim_ascii();
         if matches!(body, b"" | b"null") {
             return Ok(Self::default());
         }
-        let said: Policies = from_json(body, "a map of policies, as in {\"message_ttl_in_seconds\": 3600}")?;
+        let said: Policies = from_json(body, "a map of policies such as {\"message_ttl_in_seconds\": 3600}")?;
         for (name, value) in &said.others {
             let only_here = || only_names(value, &admin.config.broker.cluster);
             let is_known = OF_ONE_BROKER.contains(&&**name) || (CLUSTERS.contains(&&**name) && only_here());
             let is_unsaid = || UNSAID.contains(&(&**name, &*value.to_string()));
             if !is_known && !is_empty(value) && !is_unsaid() {
                 let reason = format!(
-                    "a new namespace cannot bring {name}, here {value}: weir has no such policy, or one of its own to be \
-                     set afterwards; what it serves is at /openapi.json"
+                    "cannot create a namespace with {name} = {value}: the policy is either \
+                         unsupported or must be set after creation; see /openapi.json for the supported \
+                         operations"
                 );
                 return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, reason));
             }
         }
-        // Older clients send 0 where nobody has said anything.
+        // Older clients send 0 for an unset TTL.
         let ttl = said.message_ttl_in_seconds.filter(|ttl| *ttl != 0);
         let topics = TopicPolicy {
             retention: said.retention_policies.map(retention::check).transpose()?,
@@ -95,10 +98,10 @@ impl Brought {
         Ok(Self { topics, offload })
     }
 
-    /// Keeps it for a namespace, durably.
+    /// Persists the policies for a namespace.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk write fails.
     pub(super) async fn keep(self, admin: &Admin, of: PolicyOf) -> Result<(), Refusal> {
         let Self { topics, offload } = self;
         if topics != TopicPolicy::default() {
@@ -110,10 +113,10 @@ impl Brought {
         Ok(())
     }
 
-    /// What a namespace says, as clients read it.
+    /// Returns the policies of a namespace in the JSON format that clients expect.
     ///
     /// # Errors
-    /// When it does not exist.
+    /// Fails if the namespace does not exist.
     pub(super) fn show(admin: &Admin, namespace: NamespaceName) -> Result<Value, Refusal> {
         let of = PolicyOf::Namespace(namespace);
         let (said, offload) = (admin.broker.topic_policy(&of)?, admin.broker.offload_policy(&of)?);
@@ -135,7 +138,7 @@ impl Brought {
     }
 }
 
-/// Whether nothing is said with a value: none, a number that stands for none, or a list or map of such.
+/// Returns whether a value means "unset": null, 0, -1, an empty list, or a map of such values.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,

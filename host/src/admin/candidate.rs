@@ -1,6 +1,6 @@
-//! Candidates: how they compare with what is in force, their promotion, and replays.
+//! Admin routes for candidate versions: comparison with the active version, promotion and replay.
 //!
-//! They are registered and removed as extensions are, with `?shadow=true`.
+//! Candidates are registered and removed through the extension routes with `?shadow=true`.
 
 use std::net::SocketAddr;
 
@@ -23,26 +23,26 @@ use super::no_body::NoBody;
 use super::{Shared, replay};
 
 pub(super) fn routes() -> Api {
-    let replay = post(replay::replay, "Judge stored messages by the candidate and the version in force")
+    let replay = post(replay::replay, "Replay stored messages through the candidate and the active version")
         .query(&["topic", "subscription", "from", "count"])
-        .body("a component, or nothing: then it is the candidate");
+        .body("a component; if empty, the registered candidate is used");
     Api::new()
-        .route("/extensions/{class}/diff", get(diff, "How the candidate compares with the version in force"))
+        .route("/extensions/{class}/diff", get(diff, "Compare the candidate with the active version"))
         .route(
             "/extensions/{class}/promote",
-            post(promote, "Bring the candidate into force").query(&["force"]),
+            post(promote, "Activate the candidate").query(&["force"]),
         )
         .route("/extensions/{class}/replay", replay)
 }
 
-/// How the candidate compares with the version in force, since both judge beside each other. 404 if there is
-/// none.
+/// Compares the candidate with the active version over the period in which both have been evaluating
+/// messages. Returns 404 if there is no candidate.
 async fn diff(State(admin): Shared, Class(class): Class) -> Result<Json<Diff>, Refusal> {
     let diff = admin.bindings.shadows().diff(&class);
     diff.map(Json).ok_or_else(|| Refusal::not_found(format!("{class} has no candidate")))
 }
 
-/// Brings the candidate into force, as a PUT of its bytes would. 404 if there is none.
+/// Activates the candidate, like a PUT of its artifact. Returns 404 if there is no candidate.
 async fn promote(
     State(admin): Shared,
     Class(class): Class,
@@ -54,14 +54,14 @@ async fn promote(
     Ok(Json(blocking(&admin, move |extensions| extensions.promote(&class, &by, force)).await??))
 }
 
-/// One candidate.
+/// Metric labels that identify a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfCandidate {
     class: Label,
     version: Label,
 }
 
-/// What became of messages that a candidate might have judged.
+/// Metric labels for the outcome of a message offered to a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
     class: Label,
@@ -69,7 +69,7 @@ struct Outcome {
     outcome: &'static str,
 }
 
-/// What `/metrics` says of candidates.
+/// Registers the candidate metrics.
 pub(super) fn metrics(shadows: &Shadows, registry: &mut Registry) {
     let judging = Family::<OfCandidate, Gauge>::default();
     let messages = Family::<Outcome, Counter>::default();
@@ -90,7 +90,8 @@ pub(super) fn metrics(shadows: &Shadows, registry: &mut Registry) {
         }
     }
     let own = registry.sub_registry_with_prefix("weir_extension_candidate");
-    own.register("judging", "1 while the candidate judges beside, 0 once it is stopped", judging);
-    let help = "Messages by what the candidate said, beside the version in force, or why it said nothing";
+    own.register("judging", "1 while the candidate evaluates messages in shadow mode, 0 after it has been stopped", judging);
+    let help = "Messages by outcome: the candidate agreed with or differed from the active version, or did not \
+         evaluate them";
     own.register("messages", help, messages);
 }

@@ -1,6 +1,6 @@
-//! Whether what a producer sends again is stored once: the policies of namespaces and topics.
+//! Admin routes for the deduplication policy of namespaces and topics.
 //!
-//! Source of the addresses: Pulsar's `Namespaces` and `PersistentTopics`.
+//! Source of the paths: Pulsar's `Namespaces` and `PersistentTopics`.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -13,22 +13,22 @@ use super::errors::Refusal;
 use super::names::{InNamespace, Named, Params, Sent, from_json};
 use super::policies::{Applied, change, or_nothing};
 
-/// Below a topic.
+/// Returns the topic routes.
 pub(super) fn of_topics() -> Api {
-    let policy = get(of_topic, "Whether what producers of a topic send again is stored once")
+    let policy = get(of_topic, "Get the deduplication policy of a topic")
         .query(&["applied"])
-        .post(set_of_topic, "Say so")
+        .post(set_of_topic, "Enable or disable deduplication for a topic")
         .body(EXPECTED)
-        .delete(remove_of_topic, "Take it back");
+        .delete(remove_of_topic, "Remove the deduplication policy of a topic");
     Api::new().route("/{tenant}/{namespace}/{topic}/deduplicationEnabled", policy)
 }
 
-/// Below a namespace.
+/// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
-    let policy = get(of_namespace, "Whether what producers of a namespace send again is stored once")
-        .post(set_of_namespace, "Say so")
+    let policy = get(of_namespace, "Get the deduplication policy of a namespace")
+        .post(set_of_namespace, "Enable or disable deduplication for a namespace")
         .body(EXPECTED)
-        .delete(remove_of_namespace, "Take it back");
+        .delete(remove_of_namespace, "Remove the deduplication policy of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/deduplication", policy)
 }
 

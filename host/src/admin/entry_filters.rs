@@ -1,4 +1,5 @@
-//! Pulsar's calls for entry filters: weir's filters, by class, between topics and every subscription.
+//! Pulsar's entry filter routes. They bind weir filters, by class name, to every subscription of a topic or
+//! namespace.
 
 use axum::Json;
 use axum::extract::State;
@@ -17,25 +18,25 @@ use super::namespaces::exists;
 use super::no_body::NoBody;
 use super::topics::info;
 
-/// What is sent.
+/// Description of the request body.
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
-/// Those under `/admin/v2/{domain}`.
+/// Returns the topic routes, mounted under `/admin/v2/{domain}`.
 pub(super) fn of_topics() -> Api {
-    let calls = get(of_topic, "Filters between a topic and every subscription")
+    let calls = get(of_topic, "Get the entry filters of a topic")
         .query(&["applied"])
-        .post(set_of_topic, "Put filters there")
+        .post(set_of_topic, "Set the entry filters of a topic")
         .body(BODY)
-        .delete(remove_of_topic, "Take them away");
+        .delete(remove_of_topic, "Remove the entry filters of a topic");
     Api::new().route("/{tenant}/{namespace}/{topic}/entryFilters", calls)
 }
 
-/// Those under `/admin/v2`.
+/// Returns the namespace routes, mounted under `/admin/v2`.
 pub(super) fn of_namespaces() -> Api {
-    let calls = get(of_one_namespace, "Filters between all topics of a namespace and every subscription")
-        .post(set_of_namespace, "Put filters there")
+    let calls = get(of_one_namespace, "Get the entry filters of a namespace")
+        .post(set_of_namespace, "Set the entry filters of a namespace")
         .body(BODY)
-        .delete(remove_of_namespace, "Take them away");
+        .delete(remove_of_namespace, "Remove the entry filters of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/entryFilters", calls)
 }
 
@@ -43,13 +44,13 @@ pub(super) fn of_namespaces() -> Api {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct EntryFilters {
-    /// Classes with commas between.
+    /// Comma-separated class names.
     #[serde(default)]
     entry_filter_names: Option<String>,
 }
 
-/// The parameters that Pulsar's admin clients send with policy calls. `authoritative` only matters between brokers,
-/// and `isGlobal=true` is refused for all routes.
+/// Parameters that Pulsar's admin clients send with policy requests. `authoritative` only matters between
+/// brokers, and `isGlobal=true` is rejected on all routes.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Routing {
@@ -66,12 +67,12 @@ struct Asked {
     _authoritative: Option<String>,
     #[serde(rename = "isGlobal")]
     _is_global: Option<String>,
-    /// What holds for the topic, whoever has said so.
+    /// Whether to return the effective policy, including an inherited one.
     #[serde(default)]
     applied: bool,
 }
 
-/// As Pulsar says that nobody has set something: without a body.
+/// Builds the response. As in Pulsar, an unset policy has no body.
 fn told(classes: Option<Vec<ClassName>>) -> Response {
     let Some(classes) = classes else { return StatusCode::NO_CONTENT.into_response() };
     let names: Vec<&str> = classes.iter().map(ClassName::as_str).collect();

@@ -1,4 +1,4 @@
-//! What a failure is called over HTTP. All admin answers get their status here.
+//! Admin API errors and the mapping from internal errors to HTTP status codes.
 
 use axum::Json;
 use axum::body::to_bytes;
@@ -10,7 +10,7 @@ use weir_broker::{BindingError, BrokerError, SchemaError, StoreError};
 use weir_extension::{ConfigError, NameError, RegisterError, RemoveError, RollbackError, Unavailable};
 use weir_listing::ListError;
 
-/// An answer that is not what was asked for.
+/// An error response of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub(super) status: StatusCode,
@@ -34,17 +34,18 @@ impl Refusal {
         Self::new(StatusCode::CONFLICT, reason)
     }
 
-    /// An option or a call that Pulsar has and weir does not. Pulsar's clients show the reason of this status.
+    /// Rejects an option or operation that Pulsar supports and weir does not. Uses 405 because Pulsar's
+    /// clients display the reason for that status.
     pub(super) fn unsupported(reason: impl Into<String>) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, reason)
     }
 
     pub(super) fn unavailable() -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "weir is stopping")
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "weir is shutting down")
     }
 
     pub(super) fn too_large(what: &str, bytes: u64, limit: u64, key: &str) -> Self {
-        let reason = format!("{what} has {bytes} bytes, at most {limit} are taken ({key})");
+        let reason = format!("{what} is {bytes} bytes, the limit is {limit} ({key})");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, reason)
     }
 }
@@ -60,9 +61,9 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// Puts what axum itself refuses, in plain text or without a word, into the form of all other refusals.
+/// Converts axum's own error responses, which are plain text or empty, to the JSON error format.
 pub(super) async fn in_json(response: Response) -> Response {
-    /// What axum says of a refusal is a sentence.
+    /// Axum's error bodies are a single sentence.
     const MOST: usize = 4096;
     let status = response.status();
     let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
@@ -70,14 +71,14 @@ pub(super) async fn in_json(response: Response) -> Response {
         return response;
     }
     let (parts, body) = response.into_parts();
-    // A sentence that cannot be read is one that was not said.
+    // An unreadable body is treated as empty.
     let said = to_bytes(body, MOST).await.unwrap_or_default();
     let reason = match String::from_utf8_lossy(&said).trim() {
-        "" => status.canonical_reason().unwrap_or("refused").to_owned(),
+        "" => status.canonical_reason().unwrap_or("rejected").to_owned(),
         said => said.to_owned(),
     };
     let mut refusal = Refusal::new(status, reason).into_response();
-    // `Allow`, for instance.
+    // Preserve headers such as `Allow`.
     for (name, value) in &parts.headers {
         if name != header::CONTENT_TYPE && name != header::CONTENT_LENGTH {
             refusal.headers_mut().insert(name, value.clone());
@@ -86,7 +87,7 @@ pub(super) async fn in_json(response: Response) -> Response {
     refusal
 }
 
-/// Source: the statuses that Pulsar's admin resources answer with.
+/// Source: the status codes of Pulsar's admin resources.
 impl From<BrokerError> for Refusal {
     fn from(error: BrokerError) -> Self {
         let status = match &error {
@@ -139,7 +140,7 @@ impl From<ListError> for Refusal {
             ListError::BadPattern { .. }
             | ListError::TooManyProperties { .. }
             | ListError::PropertyTooLong { .. }
-            // Who asks for fewer gets them.
+            // The client can succeed by requesting fewer topics.
             | ListError::TooManyTopics { .. }
             | ListError::AnswerTooLarge { .. } => StatusCode::BAD_REQUEST,
             ListError::TooManyListings { .. }
@@ -236,7 +237,7 @@ impl From<JsonRejection> for Refusal {
 impl From<QueryRejection> for Refusal {
     fn from(rejection: QueryRejection) -> Self {
         let text = rejection.body_text();
-        // The rest says what was wrong.
+        // The text after the prefix describes the problem.
         Self::new(
             rejection.status(),
             text.strip_prefix("Failed to deserialize query string: ").unwrap_or(&text),

@@ -1,4 +1,4 @@
-//! Extensions: what there is, registering, removing, configuring.
+//! Admin routes to list, register, remove and configure extensions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -24,51 +24,51 @@ use super::no_body::NoBody;
 use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
-    let one = get(show, "One extension")
+    let one = get(show, "Get an extension")
         .query(&["scope"])
-        .put(register, "Register a component, as its class or as a candidate beside what is in force")
+        .put(register, "Register a component as the active version of its class, or as a candidate in shadow mode")
         .query(&["force", "shadow"])
         .body("the component")
-        .delete(remove, "Remove an extension, its candidate, or what a RocketMQ group registered")
+        .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
         .query(&["force", "shadow", "scope"]);
-    let config = get(config, "The configuration of a class")
-        .put(set_config, "Configure a class: in force at once")
-        .body("JSON, as the class declares it")
-        .delete(clear_config, "Take the configuration of a class back");
+    let config = get(config, "Get the configuration of a class")
+        .put(set_config, "Set the configuration of a class, effective immediately")
+        .body("JSON that matches the configuration schema of the class")
+        .delete(clear_config, "Remove the configuration of a class");
     Api::new()
-        .route("/extensions", get(list, "All extensions"))
+        .route("/extensions", get(list, "List extensions"))
         .route("/extensions/{class}", one)
         .route("/extensions/{class}/config", config)
         .route(
             "/extensions/{class}/rollback",
-            post(rollback, "Go back to the version before").query(&["force"]),
+            post(rollback, "Roll back to the previous version").query(&["force"]),
         )
-        .route("/refused", get(refused, "Files of the drop folder that are not in force, and why"))
-        .route("/missing", get(missing, "Classes that something names, and that are not registered"))
+        .route("/refused", get(refused, "List inactive files in the plugin directory, with reasons"))
+        .route("/missing", get(missing, "List classes that are referenced but not registered"))
 }
 
 async fn list(State(admin): Shared) -> Json<Vec<ExtensionInfo>> {
     Json(admin.extensions.list())
 }
 
-/// Files of the drop folder that are not in force, and why.
+/// Lists the files in the plugin directory that are not active, with reasons.
 async fn refused(State(admin): Shared) -> Result<Json<Vec<RefusedFile>>, Refusal> {
     blocking(&admin, Extensions::refused).await.map(Json)
 }
 
-/// A class that something counts on, and that nothing is registered as.
+/// A class that is referenced but not registered.
 #[derive(Serialize)]
 struct Missing {
     class: ClassName,
     reason: String,
 }
 
-/// The classes that `listing.class` and bindings name, and that are not registered: what comes of that.
+/// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
 async fn missing(State(admin): Shared) -> Json<Vec<Missing>> {
     let mut missing = Vec::new();
     let lister = &admin.config.listing.class;
     if admin.extensions.info(lister).is_none() {
-        let reason = "listing.class names it: no topic can be listed until it is registered".to_owned();
+        let reason = "referenced by listing.class: topic listing fails until it is registered".to_owned();
         missing.push(Missing { class: lister.clone(), reason });
     }
     let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
@@ -78,16 +78,17 @@ async fn missing(State(admin): Shared) -> Json<Vec<Missing>> {
     }
     bindings.retain(|class, _| admin.extensions.info(class).is_none());
     missing.extend(bindings.into_iter().map(|(class, n)| {
-        let name = if n == 1 { "1 binding names it".to_owned() } else { format!("{n} bindings name it") };
+        let name = if n == 1 { "referenced by 1 binding".to_owned() } else { format!("referenced by {n} bindings") };
         let reason = format!(
-            "{name}: unless the policy is to deliver, their subscriptions wait until it is registered"
+            "{name}: delivery to the bound subscriptions is paused until it is registered, unless \
+                 the failure policy is deliver"
         );
         Missing { class, reason }
     }));
     Json(missing)
 }
 
-/// `?scope=TOPIC@GROUP` of a call: what a RocketMQ group registered for itself is meant, not what is installed.
+/// `?scope=TOPIC@GROUP` selects a RocketMQ group's own registration instead of the installed extension.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Of {
@@ -111,7 +112,7 @@ async fn show(
     }
 }
 
-/// `?force=true` of a call.
+/// The `?force=true` query parameter.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Force {
@@ -119,18 +120,18 @@ pub(super) struct Force {
     pub(super) force: bool,
 }
 
-/// `?force=true` and `?shadow=true` of a call.
+/// Query parameters of a registration.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Which {
     #[serde(default)]
     force: bool,
-    /// The candidate is meant, not the version in force.
+    /// Registers a candidate instead of the active version.
     #[serde(default)]
     shadow: bool,
 }
 
-/// What is to be removed.
+/// Query parameters of a removal.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Removed {
@@ -141,24 +142,28 @@ struct Removed {
     scope: Option<String>,
 }
 
-/// An artifact as it was sent, with what its headers say of it.
+/// An uploaded artifact with the metadata from its headers.
 pub(super) struct Received<'a> {
     pub(super) bytes: Bytes,
     pub(super) crc32: Option<u32>,
     pub(super) sha256: Option<String>,
     pub(super) config: Option<Value>,
-    /// One of few, for as long as it is held.
+    /// Upload permit, held while the artifact is in memory.
     pub(super) _place: SemaphorePermit<'a>,
 }
 
-/// Body: a component. 201 if the class is new, 200 if it replaces a version or nothing has changed. The header
-/// `X-Weir-Config`, a configuration in JSON, comes into force with it, or neither does; one that is too long for
-/// a header stands in front of the component, and `X-Weir-Config-Bytes` says how long it is. With `?force=true`
-/// also what was taken back before. With `?shadow=true` it becomes the candidate of the class, which judges beside
-/// what is in force: 201 if there was none, 200 if it replaces one.
+/// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
+/// replaced or nothing changed.
 ///
-/// Too large a body is refused from the length that it announces, before any of it is taken in. What is sent of it
-/// all the same is thrown away, so that the refusal reaches the sender: see `linger.rs`.
+/// - `X-Weir-Config` carries a JSON configuration that is activated atomically with the component. A
+///   configuration too long for a header precedes the component in the body, and `X-Weir-Config-Bytes` gives
+///   its length.
+/// - `?force=true` also accepts an artifact that was rolled back earlier.
+/// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
+///   201 for the first candidate and 200 for a replacement.
+///
+/// An oversized body is rejected by its declared length before it is buffered. Any bytes that the client
+/// still sends are discarded so that it receives the error (see `drain_body.rs`).
 async fn register(
     State(admin): Shared,
     Class(class): Class,
@@ -169,7 +174,7 @@ async fn register(
 ) -> Result<(StatusCode, Json<Registered>), Refusal> {
     if force && shadow {
         return Err(Refusal::bad_request(
-            "force does not apply to a candidate; use it when the candidate is promoted",
+            "force does not apply to a candidate; use it when promoting the candidate",
         ));
     }
     let Received { bytes, crc32, sha256, config, _place } = received(&admin, &headers, body).await?;
@@ -180,9 +185,9 @@ async fn register(
         true => extensions.put_candidate(source),
     });
     let registered = registered.await??;
-    // The door has told what is news.
+    // The registry has already logged any change.
     debug!(class = %registered.class, crc32 = registered.crc32, %peer, candidate = registered.candidate,
-        unchanged = registered.unchanged, configured = registered.configured, "registered by REST");
+        unchanged = registered.unchanged, configured = registered.configured, "extension registered through the REST API");
     let status = match registered.unchanged || registered.replaced {
         true => StatusCode::OK,
         false => StatusCode::CREATED,
@@ -190,9 +195,9 @@ async fn register(
     Ok((status, Json(registered)))
 }
 
-/// Reads an artifact and what its headers say of it.
+/// Reads an artifact and the metadata in its headers.
 ///
-/// Too large a body is refused from the length that it announces, before any of it is read.
+/// An oversized body is rejected by its declared length before it is read.
 pub(super) async fn received<'a>(
     admin: &'a Admin,
     headers: &HeaderMap,
@@ -216,17 +221,17 @@ pub(super) async fn received<'a>(
     let _place = admin.uploads.acquire().await.map_err(|_never_closed| Refusal::unavailable())?;
     let most = usize::try_from(limit.0.saturating_add(carried.in_front())).unwrap_or(usize::MAX);
     let mut bytes = to_bytes(body, most).await.map_err(|error| match announced {
-        // Nobody announced a length, and reading went on to the limit.
+        // The request declared no length, so reading may have stopped at the limit.
         None => Refusal::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the artifact could not be read, or has more than {limit} (plugins.max-artifact-size): {error}"),
+            format!("the artifact is unreadable or larger than {limit} (plugins.max-artifact-size): {error}"),
         ),
-        Some(_) => Refusal::bad_request(format!("the artifact could not be read: {error}")),
+        Some(_) => Refusal::bad_request(format!("cannot read the artifact: {error}")),
     })?;
     let config = carried.take(&mut bytes)?;
     if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
         let reason =
-            "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 describe a component, but the body has none";
+            "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
         return Err(Refusal::bad_request(reason));
     }
     Ok(Received { bytes, crc32, sha256, config, _place })
@@ -239,7 +244,8 @@ struct Back {
     force: bool,
 }
 
-/// Back to the version before. 409 if none is kept. With `?force=true` also if it does not take what a binding brings.
+/// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
+/// version rejects a binding's configuration.
 async fn rollback(
     State(admin): Shared,
     Class(class): Class,
@@ -252,7 +258,8 @@ async fn rollback(
     Ok(Json(rolled_back))
 }
 
-/// With `?shadow=true` only the candidate of the class; with `?scope=TOPIC@GROUP` what that group registered.
+/// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that
+/// group's registration.
 async fn remove(
     State(admin): Shared,
     Class(class): Class,
@@ -261,7 +268,7 @@ async fn remove(
 ) -> Result<StatusCode, Refusal> {
     if shadow && scope.is_some() {
         return Err(Refusal::bad_request(
-            "shadow and scope exclude each other: a RocketMQ group has no candidate",
+            "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
     let removed = blocking(&admin, move |extensions| match scope {
@@ -273,7 +280,7 @@ async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The configuration that is set for the class.
+/// Returns the configuration set for the class.
 async fn config(State(admin): Shared, Class(class): Class) -> Result<Json<Value>, Refusal> {
     match admin.extensions.config(&class) {
         Some(set) => Ok(Json(set.config)),
@@ -286,7 +293,7 @@ async fn set_config(
     Class(class): Class,
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
-    let config: Value = from_json(&body, "a configuration in JSON")?;
+    let config: Value = from_json(&body, "a JSON configuration")?;
     blocking(&admin, move |extensions| extensions.set_config(&class, config)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -296,20 +303,20 @@ async fn clear_config(State(admin): Shared, Class(class): Class, _: NoBody) -> R
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Runs what compiles, opens, writes or asks the disk on a thread that may wait.
+/// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     admin: &Admin,
     work: impl FnOnce(&Extensions) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     let extensions = Arc::clone(&admin.extensions);
     let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
-    done.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("it was given up: {error}")))
+    done.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}")))
 }
 
 fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Refusal> {
     match headers.get(name).map(|value| value.to_str()) {
         None => Ok(None),
         Some(Ok(text)) => Ok(Some(text.trim())),
-        Some(Err(_)) => Err(Refusal::bad_request(format!("the header {name} is not text"))),
+        Some(Err(_)) => Err(Refusal::bad_request(format!("the {name} header is not valid text"))),
     }
 }

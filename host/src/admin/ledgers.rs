@@ -1,4 +1,4 @@
-//! What lies below a topic: its ledgers and cursors.
+//! Internal topic stats: ledgers and cursors.
 
 use axum::Json;
 use axum::extract::State;
@@ -8,14 +8,15 @@ use super::Shared;
 use super::errors::Refusal;
 use super::names::Named;
 
-/// As Pulsar's; for a topic or one partition. `metadata` is not asked for: ledgers have none here.
+/// Returns the internal stats of a topic or a single partition, as Pulsar does. The `metadata` parameter is
+/// not read because weir's ledgers have no metadata.
 pub(super) async fn internal_stats(
     State(admin): Shared,
     Named(name): Named,
 ) -> Result<Json<InternalStats>, Refusal> {
     if name.partition().is_none() && admin.broker.info(&name).is_some_and(|info| info.partitions.is_some()) {
         return Err(Refusal::not_found(format!(
-            "{name} is a partitioned topic; ask for the internalStats of its partitions"
+            "{name} is a partitioned topic; request the internalStats of its partitions"
         )));
     }
     Ok(Json(admin.broker.internal_stats(&name).await?))

@@ -1,9 +1,9 @@
-//! A refusal reaches whoever is still sending.
+//! Request body draining, so that a client that is still sending receives the error response.
 //!
-//! Most refusals are known before the body of a request has been read: its length, a missing token. A server
-//! that closes the connection then resets it, and the client has "broken pipe" where it should have the
-//! reason. So what nobody here wants of a body is read and thrown away, up to a bound, while the answer is on
-//! its way.
+//! Most requests are rejected before their body is read, for example because of its length or a missing
+//! token. Closing the connection at that point resets it, and the client sees "broken pipe" instead of the
+//! reason. The unread part of the body is therefore read and discarded, up to a limit, while the response is
+//! sent.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -16,18 +16,19 @@ use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::{Stream, StreamExt as _};
 
-/// The most bytes that are thrown away of one body. Whoever sends more has had the answer for long.
+/// Maximum bytes discarded from one body. A client that sends more has long since received the response.
 const MOST_BYTES: usize = 256 << 20;
 
-/// How long a sender may be silent. One that is slow is waited for: how slow it may be, `limits.admin-idle` says.
+/// Maximum time without data from the client. A slow client is tolerated down to the rate that
+/// `limits.admin-idle` allows.
 const MOST_SILENCE: Duration = Duration::from_secs(10);
 
-/// The body of a request; what is left of it when it is dropped is read by a task of its own.
+/// A request body that, when dropped, spawns a task to drain the remainder.
 struct ToTheEnd(Option<BodyDataStream>);
 
-/// Has the body of a request read, whoever leaves it unread.
+/// Middleware that drains the request body if the handler leaves it unread.
 pub(super) async fn read_to_the_end(request: Request, next: Next) -> Response {
-    // Whoever expects to be told to go on sends nothing before.
+    // A client that sent `Expect: 100-continue` sends no body until the server asks for it.
     let waits = request.headers().contains_key(header::EXPECT);
     if waits || request.body().is_end_stream() {
         return next.run(request).await;
@@ -52,13 +53,14 @@ impl Stream for ToTheEnd {
 impl Drop for ToTheEnd {
     fn drop(&mut self) {
         if let (Some(rest), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
-            // Ends by itself, at the latest when its connection does; a stop does not wait for it.
+            // The task ends with its connection at the latest. Shutdown does not wait for it.
             runtime.spawn(throw_away(rest, MOST_BYTES, MOST_SILENCE));
         }
     }
 }
 
-/// Reads to the end, or up to so many bytes, or until nothing comes for so long; gives how many bytes came.
+/// Discards the body until it ends, `max_bytes` are read, or no data arrives for `idle_timeout`. Returns the
+/// number of bytes read.
 async fn throw_away(mut body: BodyDataStream, most: usize, silence: Duration) -> usize {
     let mut read = 0;
     while read < most
@@ -80,9 +82,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_sender_is_read_to_the_end_and_a_silent_one_is_not() {
+    async fn slow_sender_is_drained_and_idle_sender_times_out() {
         let chunk = Bytes::from_static(b"a kilobyte, say");
-        // Ten pauses, which together are longer than the silence that is borne.
+        // The ten pauses add up to more than the idle timeout.
         let slow = stream::repeat(chunk.clone()).take(10).then(|chunk| async move {
             tokio::time::sleep(Duration::from_millis(200)).await;
             chunk
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_never_ends_is_given_up() {
+    async fn endless_body_is_drained_only_to_the_limit() {
         let endless = stream::repeat(Bytes::from_static(&[0; 1000]));
         assert_eq!(throw_away(body(endless), 10_000, MOST_SILENCE).await, 10_000);
     }

@@ -1,7 +1,7 @@
-//! The admin address's listener: as many connections as there may be, none of which may dawdle.
+//! Admin listener with a connection limit and an idle timeout.
 //!
-//! Heads and bodies of requests are bounded in bytes by what serves them. How many peers there are, and how
-//! long each takes, is bounded here: one that neither sends nor takes anything to speak of is closed.
+//! The HTTP layer limits the size of headers and bodies. This module limits the number of connections and
+//! closes those that transfer almost no data.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,11 +18,11 @@ use tokio::time::{Instant, Sleep};
 
 use crate::buffers::{BlocksOthers, EvictingSocket};
 
-/// What a peer must send and take together within `limits.admin-idle`: a small call and its answer. A byte
-/// a second is less.
+/// Minimum bytes that a peer must send and receive, in total, per `limits.admin-idle` interval. This is about
+/// one small request and its response, and more than one byte per second.
 const LEAST_BYTES: u64 = 256;
 
-/// Accepts so many connections at a time; further ones wait with the system.
+/// A listener that limits concurrent connections. Further connections wait in the kernel's accept queue.
 pub(super) struct Bounded {
     listener: TcpListener,
     free: Arc<Semaphore>,
@@ -31,7 +31,8 @@ pub(super) struct Bounded {
 }
 
 impl Bounded {
-    /// At most `connections` at a time, each closed after `idle` without progress.
+    /// Creates a listener for at most `connections` connections, each of which is closed after `idle` without
+    /// progress.
     pub(super) fn new(
         listener: TcpListener,
         connections: usize,
@@ -49,7 +50,7 @@ impl Listener for Bounded {
 
     async fn accept(&mut self) -> (Peer, SocketAddr) {
         let permit = Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed");
-        // Pauses when the system gives no socket, and tries again.
+        // Axum sleeps and retries if `accept` fails.
         let (socket, peer) = Listener::accept(&mut self.listener).await;
         let socket = EvictingSocket::new(socket, Arc::clone(&self.blocks_others));
         let until = Box::pin(tokio::time::sleep(self.idle));
@@ -61,19 +62,19 @@ impl Listener for Bounded {
     }
 }
 
-/// A connection that has to move on.
+/// A connection that times out unless it makes progress.
 pub(super) struct Peer {
     socket: EvictingSocket<TcpStream>,
     idle: Duration,
-    /// When it must have moved [`LEAST_BYTES`].
+    /// Fires when the peer must have transferred [`MIN_PROGRESS_BYTES`].
     until: Pin<Box<Sleep>>,
-    /// Bytes sent and taken since the last look.
+    /// Bytes sent and received since the last check.
     moved: u64,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Peer {
-    /// What is not ready is an error once the peer has taken too long.
+    /// Returns `Pending`, or a timeout error if the peer made too little progress in the last interval.
     fn or_late<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         while self.until.as_mut().poll(cx).is_ready() {
             if self.moved < LEAST_BYTES {

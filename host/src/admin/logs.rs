@@ -1,4 +1,4 @@
-//! What an extension says, as it says it: lines of JSON, the last ones and those that follow.
+//! Admin route for extension logs. It returns recent lines as newline-delimited JSON and can stream new ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,30 +20,30 @@ use super::errors::Refusal;
 use super::names::{Class, Params};
 use super::{MAX_FOLLOWERS, Shared};
 
-/// How many lines are told if nobody says how many.
+/// Number of lines returned if the request has no `lines` parameter.
 const LINES: usize = 100;
 
-/// How often a follower's class is looked at for new lines.
+/// Interval at which a follower polls for new lines.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// The longest silence. What comes then is a line of spaces: the listener closes what does not move.
+/// Maximum time without output. A line of spaces is then sent, because the listener closes idle connections.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 
-/// More than the listener wants to see move, `listener::LEAST_BYTES`.
+/// Length of a keep-alive line. It exceeds the listener's `listener::MIN_PROGRESS_BYTES`.
 const SPACES: usize = 512;
 
 pub(super) fn routes() -> Api {
-    let logs = get(logs, "What a class has logged, a line of JSON each").query(&["lines", "follow"]);
+    let logs = get(logs, "Get the log of a class as newline-delimited JSON").query(&["lines", "follow"]);
     Api::new().route("/extensions/{class}/logs", logs)
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LogParams {
-    /// How many of the last lines are told first.
+    /// Number of recent lines to return first.
     #[serde(default = "lines")]
     lines: usize,
-    /// Whether to go on with those that come.
+    /// Whether to keep streaming new lines.
     #[serde(default)]
     follow: bool,
 }
@@ -52,18 +52,19 @@ fn lines() -> usize {
     LINES
 }
 
-/// Newline-delimited JSON, a line for each, the oldest first. With `follow=true` it goes on until either side
-/// ends it, with a line of spaces now and then; a follower that takes lines more slowly than they come is
-/// dropped once lines are gone that it has not seen.
+/// Returns log lines as newline-delimited JSON, oldest first.
+///
+/// With `follow=true` the stream continues until either side closes it, with occasional keep-alive lines of
+/// spaces. A slow follower is disconnected once lines that it has not read are evicted.
 async fn logs(
     State(admin): Shared,
     Class(class): Class,
     Params(params): Params<LogParams>,
 ) -> Result<Response, Refusal> {
-    // Of a class that was removed, or whose file is refused, the lines are there still.
+    // Lines remain available after a class is removed or its file is rejected.
     let mut last = last_lines(&class, params.lines.max(1));
     if last.is_empty() && admin.extensions.info(&class).is_none() {
-        return Err(Refusal::not_found(format!("{class} is not registered, and has said nothing")));
+        return Err(Refusal::not_found(format!("{class} is not registered and has no log lines")));
     }
     let told = last.last().map_or(0, |line| line.number);
     if params.lines == 0 {
@@ -71,7 +72,7 @@ async fn logs(
     }
     let body = if params.follow {
         let place = Arc::clone(&admin.followers).try_acquire_owned().map_err(|_all_taken| {
-            let reason = format!("{MAX_FOLLOWERS} others follow log lines, no more may at one time");
+            let reason = format!("too many clients are following logs (the limit is {MAX_FOLLOWERS})");
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })?;
         let silence = LONGEST_SILENCE.min(admin.config.limits.admin_idle / 4);
@@ -90,12 +91,12 @@ async fn logs(
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
-/// Somebody who follows a class. Asked by its connection when that has room: nothing is queued for it.
+/// A client that follows the log of a class. Its connection polls it when it can write, so nothing is queued.
 struct Follower {
     class: ClassName,
-    /// What is told first.
+    /// Recent lines to send first.
     last: Vec<LogLine>,
-    /// The number of the last line, the ones in `last` included.
+    /// Number of the last line sent or held in `recent`.
     told: u64,
     silence: Duration,
     silent_since: Instant,
@@ -104,7 +105,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// The next text for it; `None` at the end.
+    /// Returns the next part of the response, or `None` at the end of the stream.
     async fn next(&mut self) -> Result<Option<String>, Overtaken> {
         loop {
             let stopping = self.stop.is_cancelled();
@@ -137,7 +138,7 @@ fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, Overt
         match follower.next().await {
             Ok(text) => text.map(|text| (Ok(text), Some(follower))),
             Err(overtaken) => {
-                info!(class = %follower.class, %overtaken, "a follower of log lines is dropped");
+                info!(class = %follower.class, error = %overtaken, "disconnected a log follower that fell behind");
                 Some((Err(overtaken), None))
             }
         }
@@ -147,7 +148,7 @@ fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, Overt
 fn text(lines: &[LogLine]) -> String {
     let mut text = String::new();
     for line in lines {
-        text.push_str(&serde_json::to_string(line).expect("a line is texts and numbers"));
+        text.push_str(&serde_json::to_string(line).expect("a log line contains only strings and numbers"));
         text.push('\n');
     }
     text

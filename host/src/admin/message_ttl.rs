@@ -1,7 +1,7 @@
-//! How long messages wait for those who do not acknowledge them: the policies of namespaces and topics, in seconds. 0 is
-//! for ever.
+//! Admin routes for the message TTL policy of namespaces and topics. The TTL is in seconds, and 0 disables
+//! expiry.
 //!
-//! Source of the addresses: Pulsar's `Namespaces` and `PersistentTopics`.
+//! Source of the paths: Pulsar's `Namespaces` and `PersistentTopics`.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -15,22 +15,22 @@ use super::errors::Refusal;
 use super::names::{InNamespace, Named, Params, Sent, from_json};
 use super::policies::{Applied, change, or_nothing};
 
-/// Below a topic.
+/// Returns the topic routes.
 pub(super) fn of_topics() -> Api {
-    let policy = get(of_topic, "How long messages of a topic wait, in seconds")
+    let policy = get(of_topic, "Get the message TTL of a topic, in seconds")
         .query(&["applied"])
-        .post(set_of_topic, "Set it")
+        .post(set_of_topic, "Set the message TTL of a topic")
         .query(&["messageTTL"])
-        .delete(remove_of_topic, "Take it back");
+        .delete(remove_of_topic, "Remove the message TTL of a topic");
     Api::new().route("/{tenant}/{namespace}/{topic}/messageTTL", policy)
 }
 
-/// Below a namespace.
+/// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
-    let policy = get(of_namespace, "How long messages of a namespace wait, in seconds")
-        .post(set_of_namespace, "Set it")
-        .body("a number")
-        .delete(remove_of_namespace, "Take it back");
+    let policy = get(of_namespace, "Get the message TTL of a namespace, in seconds")
+        .post(set_of_namespace, "Set the message TTL of a namespace")
+        .body("a number of seconds")
+        .delete(remove_of_namespace, "Remove the message TTL of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/messageTTL", policy)
 }
 
@@ -70,7 +70,7 @@ async fn of_namespace(State(admin): Shared, InNamespace(name): InNamespace) -> R
 }
 
 async fn set_of_namespace(state: Shared, name: InNamespace, body: Sent) -> Result<StatusCode, Refusal> {
-    let seconds = check(from_json(&body.0, "a number of seconds; 0 is for ever")?)?;
+    let seconds = check(from_json(&body.0, "a number of seconds (0 disables expiry)")?)?;
     change(state, PolicyOf::Namespace(name.0), move |policy| policy.message_ttl_seconds = Some(seconds)).await
 }
 
@@ -79,7 +79,7 @@ async fn remove_of_namespace(state: Shared, name: InNamespace) -> Result<StatusC
 }
 
 pub(super) fn check(seconds: i64) -> Result<u32, Refusal> {
-    // Pulsar's are of 31 bits, too.
+    // Pulsar also limits the TTL to 31 bits.
     let seconds = i32::try_from(seconds).ok().and_then(|seconds| u32::try_from(seconds).ok());
     seconds.ok_or_else(|| Refusal::new(StatusCode::PRECONDITION_FAILED, "Invalid value for message TTL"))
 }

@@ -1,8 +1,8 @@
-//! `/metrics`, in the format that the scraper accepts.
+//! The `/metrics` endpoint, in the format that the scraper accepts.
 //!
-//! Everything is read at the moment of the scrape, from counters that others keep. No series names a topic or
-//! a subscription, whose number would grow with use, but for those of filters that Pulsar has: of a bounded number. Classes
-//! are registered by people, and few.
+//! All values are read at scrape time from counters owned by other components. To bound cardinality, no
+//! series has a topic or subscription label, except for a limited number of Pulsar's filter series. Class
+//! labels are safe because operators register few classes.
 
 mod format;
 
@@ -32,14 +32,14 @@ use super::{MAX_FOLLOWERS, Shared, candidate};
 use format::Format;
 pub(super) use format::Label;
 
-/// One version of an extension.
+/// Labels that identify an extension version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfVersion {
     class: Label,
     version: Label,
 }
 
-/// A version, and the form that it came in.
+/// Labels for an extension version and its artifact form.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfForm {
     class: Label,
@@ -47,7 +47,7 @@ struct OfForm {
     form: &'static str,
 }
 
-/// What one version said, or how it broke.
+/// Labels for a verdict or failure kind of an extension version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
     class: Label,
@@ -55,7 +55,7 @@ struct Outcome {
     outcome: Label,
 }
 
-/// A subscription, as Pulsar's series name one.
+/// Pulsar's labels for a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfSubscription {
     cluster: Label,
@@ -64,34 +64,34 @@ struct OfSubscription {
     subscription: Label,
 }
 
-/// So many filtered subscriptions have series of their own: four each.
+/// Maximum number of filtered subscriptions that get their own series (four each).
 const MAX_FILTERED: usize = 1000;
 
-/// What became of the log lines of a class, whichever version wrote them.
+/// Labels for the guest log lines of a class, across all its versions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfLines {
     class: Label,
     outcome: &'static str,
 }
 
-/// Seconds, counted up.
+/// A counter of seconds.
 type Seconds = Counter<f64, AtomicU64>;
 
-/// Reads everything that is counted, at this moment.
+/// Collects and encodes the current values of all metrics.
 pub(super) async fn show(State(admin): Shared, headers: HeaderMap) -> Response {
     let format = Format::negotiate(&headers);
-    // Locks are taken in turn, one of which is held across the disk while a failed store is opened again.
+    // Collection takes several locks. One of them is held during disk I/O while a failed store is reopened.
     let text = tokio::task::spawn_blocking(move || {
         let mut registry = Registry::default();
         let about = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("weir_build", "The weir that answers", about);
+        registry.register("weir_build", "Build information", about);
         admin.metrics.register(&mut registry);
         broker(&admin.broker, &mut registry);
         filtered(&admin.broker, &mut registry);
         extensions(&admin.extensions, &mut registry);
         candidate::metrics(admin.bindings.shadows(), &mut registry);
         let followers = MAX_FOLLOWERS - admin.followers.available_permits();
-        let help = "Connections that follow the log lines of an extension";
+        let help = "Connections that are following an extension log";
         registry.register("weir_log_followers", help, gauge(followers as u64));
         format.encode(&registry)
     });
@@ -100,8 +100,8 @@ pub(super) async fn show(State(admin): Shared, headers: HeaderMap) -> Response {
         Ok(Ok(text)) => {
             ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response()
         }
-        Ok(Err(error)) => failed(format!("metrics cannot be written: {error}")),
-        Err(error) => failed(format!("metrics were given up: {error}")),
+        Ok(Err(error)) => failed(format!("cannot encode metrics: {error}")),
+        Err(error) => failed(format!("metrics collection was aborted: {error}")),
     }
 }
 
@@ -129,43 +129,44 @@ fn broker(broker: &Broker, registry: &mut Registry) {
     } = broker.figures();
     let weir = registry.sub_registry_with_prefix("weir");
     for (name, help, value) in [
-        ("topics", "Topics, a partitioned one counted once", topics),
-        ("topic_partitions", "Topics, partitions counted one by one", partitions),
-        ("topics_loaded", "Those of them that are loaded", loaded),
+        ("topics", "Topics, counting a partitioned topic once", topics),
+        ("topic_partitions", "Topics, counting each partition separately", partitions),
+        ("topics_loaded", "Loaded topics, counting each partition separately", loaded),
         ("subscriptions", "Subscriptions of loaded topics", subscriptions),
-        ("subscriptions_paused", "Subscriptions that a filter holds at their cursor", paused_subscriptions),
-        ("producers", "Producers that are connected", producers),
-        ("consumers", "Consumers that are connected", consumers),
-        ("unacked_messages", "Messages out at consumers", unacked_messages),
-        ("withheld_messages", "Messages that wait because a filter broke on them", withheld_messages),
+        ("subscriptions_paused", "Subscriptions whose delivery is paused at the cursor by a filter", paused_subscriptions),
+        ("producers", "Connected producers", producers),
+        ("consumers", "Connected consumers", consumers),
+        ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),
+        ("withheld_messages", "Messages withheld after a filter failure", withheld_messages),
         (
             "rescheduled_messages",
-            "Messages that wait because a filter rescheduled them",
+            "Messages waiting after being rescheduled by a filter",
             rescheduled_messages,
         ),
         (
             "quarantined_messages",
-            "Messages that are set aside in quarantine, of loaded topics",
+            "Quarantined messages of loaded topics",
             quarantined_messages,
         ),
-        ("judging_threads_held", "Judging threads that an extension holds", held_threads),
-        ("delivering_bytes", "Bytes of entries in memory on their way to consumers", delivering_bytes),
-        ("topics_to_remove", "Deleted topics whose entries still take room", topics_to_remove),
-        ("store_failing", "1 while the store cannot be written, 0 otherwise", u64::from(store_failing)),
+        ("judging_threads_held", "Filter worker threads blocked by a hung extension", held_threads),
+        ("delivering_bytes", "Bytes of entries held in memory for delivery to consumers", delivering_bytes),
+        ("topics_to_remove", "Deleted topics whose entries have not yet been removed from disk", topics_to_remove),
+        ("store_failing", "1 while the store is not writable, 0 otherwise", u64::from(store_failing)),
     ] {
         weir.register(name, help, gauge(value));
     }
     for (name, help, value) in [
-        ("store_failures", "Failed writes and vain tries to open the store again", store_failures),
-        ("ledgers_offloaded", "Ledgers that were offloaded to the object store", ledgers_offloaded),
-        ("offload_failures", "Ledgers whose offload failed, each time", offload_failures),
-        ("orphan_objects", "Objects that nothing knew of, and that were deleted", orphan_objects),
+        ("store_failures", "Failed writes and failed attempts to reopen the store", store_failures),
+        ("ledgers_offloaded", "Ledgers offloaded to the object store", ledgers_offloaded),
+        ("offload_failures", "Failed attempts to offload a ledger", offload_failures),
+        ("orphan_objects", "Orphaned objects deleted from the object store", orphan_objects),
     ] {
         weir.register(name, help, counter(value));
     }
 }
 
-/// What filters have said, under the names that Pulsar has for it. They are gauges there, so their names have no ending.
+/// Registers the per-subscription filter metrics under Pulsar's names. They are gauges in Pulsar, so the
+/// names have no `_total` suffix.
 fn filtered(broker: &Broker, registry: &mut Registry) {
     let (all, more) = broker.filtered(MAX_FILTERED);
     let counts = |count: fn(&FilterStats) -> u64| {
@@ -184,13 +185,13 @@ fn filtered(broker: &Broker, registry: &mut Registry) {
     let own = registry.sub_registry_with_prefix("pulsar_subscription_filter");
     own.register(
         "processed_msg_count",
-        "Messages judged for a subscription",
+        "Messages evaluated by the filters of a subscription",
         counts(|stats| stats.processed),
     );
-    own.register("accepted_msg_count", "Those that all filters accepted", counts(|stats| stats.accepted));
-    own.register("rejected_msg_count", "Those that a filter rejected", counts(|stats| stats.rejected));
-    own.register("rescheduled_msg_count", "Those that a filter put off", counts(|stats| stats.rescheduled));
-    let help = "Filtered subscriptions that have no series of their own, as too many have";
+    own.register("accepted_msg_count", "Messages accepted by all filters", counts(|stats| stats.accepted));
+    own.register("rejected_msg_count", "Messages rejected by a filter", counts(|stats| stats.rejected));
+    own.register("rescheduled_msg_count", "Messages rescheduled by a filter", counts(|stats| stats.rescheduled));
+    let help = "Filtered subscriptions that have no series of their own because the series limit was reached";
     registry.register("weir_filtered_subscriptions_left_out", help, gauge(more as u64));
 }
 
@@ -198,39 +199,39 @@ fn extensions(extensions: &Extensions, registry: &mut Registry) {
     let LoaderFigures { libraries, max_libraries, compilations, compiling, found_compiled, damaged } =
         extensions.figures();
     let own = registry.sub_registry_with_prefix("weir_extension");
-    own.register("native_libraries", "Native libraries held open until a restart", gauge(libraries as u64));
+    own.register("native_libraries", "Native libraries loaded; they stay loaded until restart", gauge(libraries as u64));
     let most = gauge(max_libraries as u64);
-    own.register("native_libraries_limit", "How many may be (plugins.max-native-libraries)", most);
-    own.register("compilations", "Components compiled, by either compiler", counter(compilations));
+    own.register("native_libraries_limit", "Maximum number of loaded native libraries (plugins.max-native-libraries)", most);
+    own.register("compilations", "Component compilations, by either compiler", counter(compilations));
     let compiling = seconds(compiling.as_secs_f64());
-    own.register_with_unit("compile", "Time that compiling took, by the clock", Unit::Seconds, compiling);
-    own.register("found_compiled", "Components whose code was found compiled", counter(found_compiled));
-    let help = "Files of compiled code that were damaged or foreign, and made anew";
+    own.register_with_unit("compile", "Wall-clock time spent compiling components", Unit::Seconds, compiling);
+    own.register("found_compiled", "Components loaded from the compilation cache", counter(found_compiled));
+    let help = "Compilation cache files that were corrupt or incompatible and were recompiled";
     own.register("code_damaged", help, counter(damaged));
-    let help = "Versions and configurations that broke too often on trial, and were taken back by themselves";
+    let help = "Versions and configurations rolled back automatically after too many failures on trial";
     own.register("versions_taken_back", help, counter(extensions.taken_back()));
     let weir = registry.sub_registry_with_prefix("weir");
     let files = gauge(extensions.refused().len() as u64);
-    weir.register("drop_folder_files_not_in_force", "Files of the drop folder that are not in force", files);
+    weir.register("drop_folder_files_not_in_force", "Files in the plugin directory that are not active", files);
 
     let of_versions = Versions::default();
-    // What groups register for themselves has names that anybody chooses.
+    // Skip group registrations: clients choose their class names, so cardinality would be unbounded.
     let installed = extensions.list().into_iter().filter(|extension| extension.scope.is_none());
     installed.for_each(|extension| of_versions.add_in_force(&extension));
     extensions.totals().into_iter().for_each(|totals| of_versions.add(totals));
     let own = registry.sub_registry_with_prefix("weir_extension");
-    own.register("in_force", "1 where the version can be called, 0 otherwise", of_versions.in_force);
-    own.register("messages", "Messages judged, by what was said, or broke", of_versions.messages);
-    own.register("calls", "Calls, by whether they were answered or how they broke", of_versions.calls);
-    let help = "Calls that took longer than their deadline, and that nothing can cut";
+    own.register("in_force", "1 if the version is active and can be called, 0 otherwise", of_versions.in_force);
+    own.register("messages", "Messages evaluated, by verdict (the outcome broke is a failure)", of_versions.messages);
+    own.register("calls", "Calls by outcome: answered, or the kind of failure", of_versions.calls);
+    let help = "Calls that exceeded their deadline and could not be interrupted";
     own.register("late_calls", help, of_versions.late_calls);
-    own.register("listings", "Listings answered", of_versions.listings);
-    let help = "Time that a batch of messages or a listing took, whatever its calls";
+    own.register("listings", "Topic listings served", of_versions.listings);
+    let help = "Duration of a message batch or a topic listing, regardless of the number of calls";
     own.register_with_unit("call", help, Unit::Seconds, of_versions.times);
-    own.register("instances", "Instances that are alive", of_versions.instances);
-    let help = "Memory that the instances of a component have";
+    own.register("instances", "Live instances", of_versions.instances);
+    let help = "Memory used by the instances of a component";
     own.register_with_unit("memory", help, Unit::Bytes, of_versions.memory);
-    let help = "Time until the code of a component was there, compiled or found, by the clock";
+    let help = "Wall-clock time to compile a component or load it from the cache";
     own.register_with_unit("version_compile", help, Unit::Seconds, of_versions.compiling);
     let lines = Family::<OfLines, Counter>::default();
     for LogFigures { class, logged, dropped } in log_figures() {
@@ -238,10 +239,10 @@ fn extensions(extensions: &Extensions, registry: &mut Registry) {
             lines.get_or_create(&OfLines { class: Label::new(&class), outcome }).inc_by(count);
         }
     }
-    own.register("log_lines", "Lines for the log; dropped are those beyond what a class may write", lines);
+    own.register("log_lines", "Guest log lines; dropped lines exceeded the rate limit of the class", lines);
 }
 
-/// The times of a version's batches and listings, and their sum.
+/// Latency histogram of a version's batches and listings, with the total duration.
 #[derive(Debug, Default)]
 struct CallTimes(OnceLock<(Times, Duration)>);
 
@@ -252,7 +253,7 @@ impl TypedMetric for CallTimes {
 impl EncodeMetric for CallTimes {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
         let Some((times, sum)) = self.0.get() else { return Ok(()) };
-        // What the encoder takes for "without an upper bound".
+        // The encoder represents the `+Inf` bucket as `f64::MAX`.
         let buckets = times.buckets().map(|(bound, n)| (if bound.is_finite() { bound } else { f64::MAX }, n));
         let buckets: Vec<(f64, u64)> = buckets.collect();
         let none: Option<&HashMap<usize, Exemplar<OfVersion, f64>>> = None;
@@ -264,7 +265,7 @@ impl EncodeMetric for CallTimes {
     }
 }
 
-/// Which versions are in force, and what every version has done since the start.
+/// Per-version metrics: which versions are active, and each version's totals since startup.
 #[derive(Default)]
 struct Versions {
     in_force: Family<OfForm, Gauge>,

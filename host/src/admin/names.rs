@@ -1,6 +1,6 @@
-//! Names and parameters out of addresses.
+//! Axum extractors for names, query parameters and request bodies.
 //!
-//! After [`paths`](super::paths), a name is one segment of the address, percent-encoded once.
+//! After normalization by [`paths`](super::paths), each name is one path segment, percent-encoded once.
 
 use std::sync::Arc;
 
@@ -17,36 +17,37 @@ use weir_extension::ClassName;
 use super::Admin;
 use super::errors::Refusal;
 
-/// `{tenant}/{namespace}` of an address.
+/// The namespace named by the `{tenant}/{namespace}` path segments.
 pub(super) struct InNamespace(pub(super) NamespaceName);
 
-/// The topic that an address names: `{tenant}/{namespace}/{topic}`, in the domain that it lies under.
+/// The topic named by the `{tenant}/{namespace}/{topic}` path segments, in the domain of the route.
 pub(super) struct Named(pub(super) TopicName);
 
-/// `{topic}` of an address, as it stands there.
+/// The unparsed `{topic}` path segment.
 pub(super) struct Segment(pub(super) String);
 
-/// The domain that an address lies under.
+/// The topic domain of the route.
 pub(super) struct In(pub(super) Domain);
 
-/// `{class}` of an address.
+/// The class named by the `{class}` path segment.
 pub(super) struct Class(pub(super) ClassName);
 
-/// The parameters of an address; one that cannot be read is answered as every other error.
+/// Query parameters. A parse error uses the common JSON error format.
 pub(super) struct Params<T>(pub(super) T);
 
-/// The segments of an address by name.
+/// Path parameters, deserialized by name.
 pub(super) struct Segments<T>(pub(super) T);
 
-/// The one segment that an address has.
+/// The only path parameter of a route.
 pub(super) struct One(pub(super) String);
 
-/// The body of a call, whole.
+/// The complete request body.
 pub(super) struct Sent(pub(super) Bytes);
 
-/// A body of JSON, whatever its content type: `pulsar-admin` has several for the same.
+/// Parses a JSON body regardless of its content type, because `pulsar-admin` sends several different ones.
 ///
-/// Where an object is expected, `null` is the empty one: Go's admin library sends it for an empty map.
+/// Where an object is expected, `null` is treated as an empty object: Go's admin library sends it for an
+/// empty map.
 pub(super) fn from_json<T: DeserializeOwned>(body: &[u8], expected: &str) -> Result<T, Refusal> {
     weir_text::json::from_slice(body)
         .or_else(|error| match weir_text::json::from_slice::<()>(body) {
@@ -97,7 +98,7 @@ impl<S: Send + Sync> FromRequestParts<S> for In {
     type Rejection = Refusal;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
         let domain = parts.extensions.get::<Domain>().copied();
-        Ok(Self(domain.expect("the routes of topics are layered with their domain")))
+        Ok(Self(domain.expect("topic routes have a layer that sets their domain")))
     }
 }
 
@@ -121,9 +122,9 @@ impl FromRequest<Arc<Admin>> for Sent {
         Bytes::from_request(request, admin).await.map(Self).map_err(|rejection| match rejection.status() {
             StatusCode::PAYLOAD_TOO_LARGE => Refusal::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("the body has more than {} (limits.admin-body)", admin.config.limits.admin_body),
+                format!("the body is larger than {} (limits.admin-body)", admin.config.limits.admin_body),
             ),
-            status => Refusal::new(status, format!("the body could not be read: {}", rejection.body_text())),
+            status => Refusal::new(status, format!("cannot read the body: {}", rejection.body_text())),
         })
     }
 }
@@ -160,7 +161,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Params<
     type Rejection = Refusal;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refusal> {
         let query = Query::<T>::from_request_parts(parts, state).await.or_else(|error| {
-            // Pulsar takes booleans in any case, and Python sends `True`.
+            // Pulsar accepts booleans in any case, and Python sends `True`.
             let is_boolean = |value: &str| ["true", "false"].iter().any(|it| it.eq_ignore_ascii_case(value));
             let pairs =
                 parts.uri.query().unwrap_or_default().split('&').map(|pair| match pair.split_once('=') {

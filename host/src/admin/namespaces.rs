@@ -1,4 +1,4 @@
-//! Tenants and namespaces.
+//! Admin routes for tenants and namespaces.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,23 +25,23 @@ use crate::kept::keeping;
 
 pub(super) fn routes() -> Api {
     const CLUSTERS: &str = "{\"allowedClusters\": [\"…\"]}";
-    let tenant = get(tenant, "One tenant")
-        .put(create_tenant, "Make a tenant")
+    let tenant = get(tenant, "Get a tenant")
+        .put(create_tenant, "Create a tenant")
         .body(CLUSTERS)
-        .post(update_tenant, "Say in which clusters it may be: there is one")
+        .post(update_tenant, "Update the allowed clusters of a tenant (only the local cluster is valid)")
         .body(CLUSTERS)
         .delete(delete_tenant, "Delete a tenant that has no namespaces")
         .query(&["force"]);
-    let namespace = get(policies, "The policies of a namespace that weir has")
-        .put(create_namespace, "Make a namespace")
-        .body("its policies, or nothing")
+    let namespace = get(policies, "Get the supported policies of a namespace")
+        .put(create_namespace, "Create a namespace")
+        .body("namespace policies (optional)")
         .delete(delete_namespace, "Delete a namespace that has no topics")
         .query(&["force"]);
-    let topics = get(topics, "Topics of a namespace, as a client of a pattern may see them").listing();
+    let topics = get(topics, "List the topics of a namespace as a pattern consumer sees them").listing();
     Api::new()
-        .route("/tenants", get(tenants, "All tenants"))
+        .route("/tenants", get(tenants, "List tenants"))
         .route("/tenants/{tenant}", tenant)
-        .route("/namespaces/{tenant}", get(namespaces, "Namespaces of a tenant"))
+        .route("/namespaces/{tenant}", get(namespaces, "List the namespaces of a tenant"))
         .route("/namespaces/{tenant}/{namespace}", namespace)
         .route(
             "/namespaces/{tenant}/{namespace}/topics",
@@ -49,7 +49,7 @@ pub(super) fn routes() -> Api {
         )
         .route(
             "/namespaces/{tenant}/{namespace}/unload",
-            put(unload, "Let go of its topics; their clients come back"),
+            put(unload, "Unload the topics of a namespace; their clients reconnect"),
         )
         .merge(backlogs::of_namespaces())
         .merge(offload::of_namespaces())
@@ -60,9 +60,9 @@ pub(super) fn routes() -> Api {
         .merge(retention::of_namespaces())
 }
 
-/// weir's own.
+/// Returns weir's own route for unfiltered topic listings.
 pub(super) fn all_topics() -> Api {
-    let all = get(all_of, "All topics of a namespace, whatever the lister in force would show").listing();
+    let all = get(all_of, "List all topics of a namespace, bypassing the active lister").listing();
     Api::new().route("/topics/{tenant}/{namespace}", all)
 }
 
@@ -71,7 +71,8 @@ async fn all_of(State(admin): Shared, InNamespace(namespace): InNamespace) -> Re
     all(&admin, namespace, Mode::All, &BTreeMap::new()).await
 }
 
-/// Without the lister, and with the broker's own topics: who looks for those looks after them, and sees all others, too.
+/// Lists all topics, including system topics, without calling the lister. A caller that requests system
+/// topics is an administrator and sees all other topics too.
 pub(super) async fn all(
     admin: &Admin,
     namespace: NamespaceName,
@@ -80,7 +81,7 @@ pub(super) async fn all(
 ) -> Result<Listed, Refusal> {
     if !properties.is_empty() {
         return Err(Refusal::bad_request(
-            "includeSystemTopic lists all topics; expected no properties with it",
+            "includeSystemTopic lists all topics and cannot be combined with properties",
         ));
     }
     listed(admin, admin.listing.all(namespace, mode).await)
@@ -121,8 +122,8 @@ async fn delete_tenant(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The body names a tenant's roles, of which there are none yet, and its clusters. Without a body it is in the
-/// one that there is.
+/// Validates the clusters in a tenant's request body. Its roles are not supported. An empty body means the
+/// local cluster.
 fn check_clusters(admin: &Admin, body: &[u8]) -> Result<(), Refusal> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -150,7 +151,8 @@ struct DeleteParams {
     force: bool,
 }
 
-/// Pulsar answers 409 if the resource is not empty, and 412 if it is in use. By default it rejects `force` too.
+/// Maps a failed deletion to a response. Pulsar returns 409 if the resource is not empty and 412 if it is in
+/// use. By default it also rejects `force`.
 fn not_empty(error: BrokerError, force: bool) -> Refusal {
     match error {
         BrokerError::InUse(reason) if force => {
@@ -206,8 +208,9 @@ struct TopicsParams {
     include_system_topic: bool,
 }
 
-/// What clients with an HTTP service URL ask for a pattern subscription: so rules count, as for those that ask by the
-/// binary protocol. Pulsar has no properties here; they are taken all the same ([`properties::parse`]).
+/// Lists topics for a pattern subscription of a client with an HTTP service URL. Listing rules apply, as they
+/// do in the binary protocol. Pulsar has no `properties` parameter on this route, but weir accepts it
+/// ([`properties::parse`]).
 async fn topics(
     State(admin): Shared,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -227,21 +230,21 @@ async fn topics(
     listed(&admin, admin.listing.list_for(&client, query).await)
 }
 
-/// Nothing is remembered of who asks here: there is no pattern.
+/// Placeholder connection ID. REST listings have no pattern, so no per-connection state is stored.
 const NO_CONNECTION: u64 = u64::MAX;
 
-/// One listing over REST: by the same door as the binary protocol's. Whoever asks here says what he wants: no rule
-/// counts.
+/// Lists topics through the same code path as the binary protocol. The caller supplies its own properties, so
+/// listing rules do not apply.
 pub(super) async fn list(admin: &Admin, request: ListRequest) -> Result<Listed, Refusal> {
     listed(admin, admin.listing.list(Query { request, pattern: None, hash: None }).await)
 }
 
-/// Names as JSON. They keep their room in memory until all is sent.
+/// A JSON list of topic names. It holds its memory reservation until the response is fully sent.
 pub(super) struct Listed(Names);
 
 impl IntoResponse for Listed {
     fn into_response(self) -> Response {
-        /// Two quotes, and one byte that stands for the brackets: a comma is counted with the name.
+        /// Two quotes and one byte that covers the brackets. The comma is counted with the name.
         const QUOTED: usize = 3;
         let mut json = Vec::with_capacity(self.0.bytes() + QUOTED * self.0.len() + 2);
         match serde_json::to_writer(&mut json, &self.0) {

@@ -1,4 +1,5 @@
-//! Extractor for changes that take no body. A body that is ignored can turn a narrow deletion into a wide one.
+//! Extractor for mutating requests that accept no body. Ignoring a body could turn a narrow deletion into a
+//! broad one.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use super::Admin;
 use super::errors::Refusal;
 use super::names::Sent;
 
-/// The request has no body, or one that says nothing: clients send `null`, `""` or `{}` in place of none.
+/// Requires the body to be absent or blank. Clients send `null`, `""` or `{}` in place of an empty body.
 pub(super) struct NoBody;
 
 impl FromRequest<Arc<Admin>> for NoBody {
@@ -20,7 +21,7 @@ impl FromRequest<Arc<Admin>> for NoBody {
         let is_blank = |json: Value| json.is_null() || json == "" || json == Value::Object(Map::new());
         match body.trim_ascii().is_empty() || weir_text::json::from_slice(&body).is_ok_and(is_blank) {
             true => Ok(Self),
-            false => Err(Refusal::bad_request("this call takes no body; its options are query parameters")),
+            false => Err(Refusal::bad_request("this operation does not accept a body; pass its options as query parameters")),
         }
     }
 }

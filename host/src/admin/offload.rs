@@ -1,6 +1,7 @@
-//! Offloading: asking for it, how it stands, and the policies of namespaces and topics.
+//! Admin routes for tiered storage: triggering an offload, its status, and the offload policies of namespaces
+//! and topics.
 //!
-//! Source of addresses, members and texts: Pulsar's `PersistentTopics`, `Namespaces`, `OffloadPoliciesImpl`.
+//! Source of paths, fields and messages: Pulsar's `PersistentTopics`, `Namespaces` and `OffloadPoliciesImpl`.
 
 use axum::Json;
 use axum::extract::State;
@@ -16,10 +17,10 @@ use super::names::{InNamespace, Named, Params, Sent, from_json};
 use super::policies::{Applied, or_nothing};
 use super::{Admin, Shared};
 
-/// What Pulsar calls the kinds of object stores.
+/// Pulsar's offload driver names.
 const DRIVERS: [&str; 6] = ["S3", "aws-s3", "google-cloud-storage", "filesystem", "azureblob", "aliyun-oss"];
 
-/// What it calls the kind at an address of ours.
+/// Returns Pulsar's driver name for an `offload.to` location.
 fn driver(to: &str) -> Option<&'static str> {
     match to.split_once("://").map(|(scheme, _)| scheme) {
         _ if to.is_empty() => None,
@@ -30,37 +31,37 @@ fn driver(to: &str) -> Option<&'static str> {
     }
 }
 
-/// The bucket or container in an address of ours.
+/// Returns the bucket or container of an `offload.to` location.
 fn bucket(to: &str) -> Option<&str> {
     to.split_once("://").and_then(|(_, rest)| rest.split('/').next()).filter(|bucket| !bucket.is_empty())
 }
 
-/// Below a topic.
+/// Returns the topic routes.
 pub(super) fn of_topics() -> Api {
-    let offload = get(status, "How the last offload stands")
-        .put(trigger, "Offload what lies before a message")
-        .body("a message id");
-    let policies = get(topic_policy, "The offload policies of a topic")
+    let offload = get(status, "Get the status of the latest offload")
+        .put(trigger, "Offload the ledgers before a message ID")
+        .body("a message ID");
+    let policies = get(topic_policy, "Get the offload policies of a topic")
         .query(&["applied"])
-        .post(set_topic_policy, "Set them")
+        .post(set_topic_policy, "Set the offload policies of a topic")
         .body("Pulsar's OffloadPolicies")
-        .delete(remove_topic_policy, "Take them back");
+        .delete(remove_topic_policy, "Remove the offload policies of a topic");
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/offload", offload)
         .route("/{tenant}/{namespace}/{topic}/offloadPolicies", policies)
 }
 
-/// Below a namespace.
+/// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
     let threshold =
-        get(threshold, "From how many bytes on ledgers are offloaded").put(set_threshold, "Set it");
-    let seconds = get(threshold_seconds, "From which age on ledgers are offloaded, in seconds")
-        .put(set_threshold_seconds, "Set it");
-    let lag = get(deletion_lag, "How long an offloaded ledger stays on disk, in milliseconds")
-        .put(set_deletion_lag, "Set it")
-        .delete(clear_deletion_lag, "Take it back");
-    let policies = get(policy, "The offload policies of a namespace")
-        .post(set_policy, "Set them")
+        get(threshold, "Get the offload size threshold, in bytes").put(set_threshold, "Set the offload size threshold");
+    let seconds = get(threshold_seconds, "Get the offload age threshold, in seconds")
+        .put(set_threshold_seconds, "Set the offload age threshold");
+    let lag = get(deletion_lag, "Get the offload deletion lag (how long an offloaded ledger stays on disk), in milliseconds")
+        .put(set_deletion_lag, "Set the offload deletion lag")
+        .delete(clear_deletion_lag, "Remove the offload deletion lag");
+    let policies = get(policy, "Get the offload policies of a namespace")
+        .post(set_policy, "Set the offload policies of a namespace")
         .body("Pulsar's OffloadPolicies");
     Api::new()
         .route("/namespaces/{tenant}/{namespace}/offloadThreshold", threshold)
@@ -69,7 +70,7 @@ pub(super) fn of_namespaces() -> Api {
         .route("/namespaces/{tenant}/{namespace}/offloadPolicies", policies)
         .route(
             "/namespaces/{tenant}/{namespace}/removeOffloadPolicies",
-            delete(remove_policy, "Take the offload policies of a namespace back"),
+            delete(remove_policy, "Remove the offload policies of a namespace"),
         )
 }
 
@@ -80,23 +81,23 @@ struct MessageId {
     entry_id: i64,
 }
 
-/// Body: the message id in front of which everything is to go. Answered when that has begun.
+/// Starts offloading everything before the message ID in the body. Responds once the offload has started.
 async fn trigger(State(admin): Shared, Named(name): Named, Sent(body): Sent) -> Result<StatusCode, Refusal> {
     check_one_topic(&admin, &name)?;
     let body = if body.trim_ascii().is_empty() { &b"null"[..] } else { &body };
-    let expected = "a message id, as in {\"ledgerId\": 7, \"entryId\": 0, \"partitionIndex\": -1}";
+    let expected = "a message ID such as {\"ledgerId\": 7, \"entryId\": 0, \"partitionIndex\": -1}";
     let id = from_json::<Option<Map<String, Value>>>(body, expected)?;
     let id = id.ok_or_else(|| Refusal::bad_request("messageId is null"))?;
-    // A list of two numbers would do, too, if it were read at once.
+    // Deserializing the struct directly would also accept an array of two numbers.
     let id = serde_json::from_value::<MessageId>(Value::Object(id));
     let id = id.map_err(|error| Refusal::bad_request(format!("the body is not {expected}: {error}")))?;
-    // -1 stands before a ledger's first entry.
+    // Entry -1 is the position before the first entry of a ledger.
     let before = Position { ledger: id.ledger_id.cast_unsigned(), entry: id.entry_id.max(0).cast_unsigned() };
     admin.broker.trigger_offload(&name, before).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// As Pulsar's, and how many bytes are done.
+/// Returns Pulsar's offload status, extended with the progress in bytes.
 async fn status(State(admin): Shared, Named(name): Named) -> Result<Json<Value>, Refusal> {
     check_one_topic(&admin, &name)?;
     let offload = admin.broker.offload_status(&name).await?;
@@ -117,7 +118,8 @@ async fn status(State(admin): Shared, Named(name): Named) -> Result<Json<Value>,
     })))
 }
 
-/// Ledgers lie below a topic, or one partition.
+/// Checks that the name is a non-partitioned persistent topic or a single partition, because only those have
+/// ledgers.
 fn check_one_topic(admin: &Admin, name: &TopicName) -> Result<(), Refusal> {
     if name.domain() == Domain::NonPersistent {
         return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "Need to provide a persistent topic name"));
@@ -125,7 +127,7 @@ fn check_one_topic(admin: &Admin, name: &TopicName) -> Result<(), Refusal> {
     match admin.broker.info(&name.base()) {
         None => Err(Refusal::not_found(format!("Topic {name} not found"))),
         Some(info) if info.partitions.is_some() && name.partition().is_none() => Err(Refusal::not_found(
-            format!("{name} is a partitioned topic; offload its partitions one by one"),
+            format!("{name} is a partitioned topic; offload each partition separately"),
         )),
         Some(_) => Ok(()),
     }
@@ -149,7 +151,7 @@ async fn deletion_lag(State(admin): Shared, InNamespace(name): InNamespace) -> R
 }
 
 async fn set_threshold(state: Shared, namespace: InNamespace, body: Sent) -> Result<StatusCode, Refusal> {
-    let bytes = from_json(&body.0, "a number of bytes; a negative one is off")?;
+    let bytes = from_json(&body.0, "a number of bytes (negative disables the threshold)")?;
     change(state, PolicyOf::Namespace(namespace.0), move |policy| policy.threshold_bytes = Some(bytes)).await
 }
 
@@ -158,13 +160,13 @@ async fn set_threshold_seconds(
     namespace: InNamespace,
     body: Sent,
 ) -> Result<StatusCode, Refusal> {
-    let seconds = from_json(&body.0, "a number of seconds; a negative one is off")?;
+    let seconds = from_json(&body.0, "a number of seconds (negative disables the threshold)")?;
     change(state, PolicyOf::Namespace(namespace.0), move |policy| policy.threshold_seconds = Some(seconds))
         .await
 }
 
 async fn set_deletion_lag(state: Shared, namespace: InNamespace, body: Sent) -> Result<StatusCode, Refusal> {
-    let lag = from_json(&body.0, "a number of milliseconds; a negative one is never")?;
+    let lag = from_json(&body.0, "a number of milliseconds (negative disables deletion)")?;
     change(state, PolicyOf::Namespace(namespace.0), move |policy| policy.deletion_lag_millis = Some(lag))
         .await
 }
@@ -186,7 +188,8 @@ async fn remove_policy(state: Shared, namespace: InNamespace) -> Result<StatusCo
     change(state, PolicyOf::Namespace(namespace.0), |policy| *policy = OffloadPolicy::default()).await
 }
 
-/// With `applied`, what holds for the topic, all levels together.
+/// Returns the offload policy of a topic. With `applied`, returns the effective policy merged from all
+/// levels.
 async fn topic_policy(
     State(admin): Shared,
     Named(name): Named,
@@ -218,8 +221,8 @@ async fn remove_topic_policy(state: Shared, Named(name): Named) -> Result<Status
 
 async fn set(state: Shared, of: PolicyOf, body: &Sent) -> Result<StatusCode, Refusal> {
     let said: Option<Policies> =
-        from_json(&body.0, "offload policies, as in {\"managedLedgerOffloadThresholdInBytes\": 0}")?;
-    let policy = said.ok_or_else(|| Refusal::bad_request("the offload policies are null"))?.read(&state.0)?;
+        from_json(&body.0, "offload policies such as {\"managedLedgerOffloadThresholdInBytes\": 0}")?;
+    let policy = said.ok_or_else(|| Refusal::bad_request("the offload policies must not be null"))?.read(&state.0)?;
     change(state, of, move |now| *now = policy).await
 }
 
@@ -232,7 +235,7 @@ async fn change(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Pulsar's object, as far as it means something here: where ledgers go is one place for all of them.
+/// The supported subset of Pulsar's `OffloadPolicies`. All ledgers are offloaded to the same object store.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Policies {
@@ -248,7 +251,8 @@ pub(super) struct Policies {
     managed_ledger_offload_deletion_lag_in_millis: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_ledger_offloaded_read_priority: Option<String>,
-    /// Settings of the object store, and tuning of Pulsar's offloaders (threads, buffer sizes), which is only a hint.
+    /// Object store settings, and tuning options of Pulsar's offloaders (threads, buffer sizes), which are
+    /// only hints.
     #[serde(flatten)]
     others: Map<String, Value>,
 }
@@ -273,7 +277,7 @@ impl Policies {
         }
     }
 
-    /// Returns a field that selects another object store, or other credentials, than the configuration does.
+    /// Returns a field that selects an object store or credentials other than the configured ones.
     fn foreign_setting(&self, admin: &Admin) -> Option<&str> {
         let offload = &admin.config.offload;
         let own_bucket = bucket(&offload.to).unwrap_or_default();
@@ -296,7 +300,7 @@ impl Policies {
         };
         let region = effective(&offload.region, ["AWS_REGION", "AWS_DEFAULT_REGION"]);
         let endpoint = effective(&offload.endpoint, ["AWS_ENDPOINT_URL", "AWS_ENDPOINT"]);
-        // Pulsar has each of these several times, with the prefixes of its drivers.
+        // Pulsar repeats each of these fields with a prefix for each driver.
         let configured = [
             ("OffloadBucket", own_bucket),
             ("OffloadRegion", &region),
@@ -330,13 +334,13 @@ impl Policies {
             Some("TIERED_STORAGE_FIRST" | "tiered-storage-first") => Some(ReadFirst::Objects),
             Some(other) => {
                 let expected = "expected BOOKKEEPER_FIRST or TIERED_STORAGE_FIRST";
-                return Err(refuse(format!("{other:?} is no read priority; {expected}")));
+                return Err(refuse(format!("invalid read priority {other:?}; {expected}")));
             }
         };
         if let Some(field) = self.foreign_setting(admin) {
             return Err(refuse(format!(
-                "{field} differs from weir's configuration: all ledgers go to one object store (offload.to), with one \
-                 set of credentials; leave the field out"
+                "{field} differs from weir's configuration: all ledgers go to one object store \
+                     (offload.to) with one set of credentials; omit the field"
             )));
         }
         Ok(OffloadPolicy {

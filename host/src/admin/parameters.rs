@@ -1,5 +1,7 @@
-//! Parameters that no call has are refused: passed over, a slip of the pen turns a listing of some topics into one of
-//! all, or a deletion of a candidate into one of what is in force.
+//! Query parameter validation.
+//!
+//! Unknown parameters are rejected. If they were ignored, a typo could turn a filtered listing into a full
+//! one, or delete the active version instead of the candidate.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use super::errors::Refusal;
 use super::{paths, properties};
 use crate::config::nearest;
 
-/// Every parameter that has an effect on some call. Add new parameters here.
+/// Every parameter that affects at least one operation. Add new parameters here.
 pub(super) const TAKEN: &[&str] = &[
     "after",
     "again",
@@ -53,18 +55,22 @@ pub(super) const TAKEN: &[&str] = &[
 
 /// Pulsar's flags that weir cannot honour, with the reason. Only `false` is accepted.
 const UNSUPPORTED_FLAGS: &[(&str, &str)] = &[
-    ("isGlobal", "global policies belong to geo-replication, which is not served; set a local policy"),
+    ("isGlobal", "global policies require geo-replication, which is not supported; set a local policy"),
     ("metadata", "weir's ledgers have no BookKeeper metadata"),
-    ("replicated", "replicated subscriptions belong to geo-replication, which is not served"),
+    ("replicated", "replicated subscriptions require geo-replication, which is not supported"),
 ];
 
 /// Parameters whose value is a name.
 const NAMES: &[&str] = &["class", "group", "scope", "subscription", "topic"];
 
-/// Rejects a parameter that one of weir's own calls does not have. Pulsar ignores unknown parameters, and its clients
-/// send some that change nothing on one broker, so its calls reject only unsupported flags and misspellings.
+/// Middleware that validates query parameters.
 ///
-/// What is not UTF-8 in percent-encoding is refused too: read as something else, it would name something else.
+/// weir's own operations reject any parameter that they do not declare. Pulsar ignores unknown parameters,
+/// and its clients send some that have no effect on a single broker, so Pulsar's operations reject only
+/// unsupported flags and misspellings.
+///
+/// Percent-encoding that is not valid UTF-8 is also rejected, because lossy decoding could name a different
+/// resource.
 pub(super) async fn are_known(State(calls): State<Arc<[Call]>>, request: Request, next: Next) -> Response {
     match check(&calls, &request) {
         Ok(()) => next.run(request).await,
@@ -75,25 +81,25 @@ pub(super) async fn are_known(State(calls): State<Arc<[Call]>>, request: Request
 fn check(calls: &[Call], request: &Request) -> Result<(), Refusal> {
     let query = request.uri().query().unwrap_or_default();
     if let Some(part) = query.split('&').find(|part| properties::decode(part).is_none()) {
-        return Err(Refusal::bad_request(format!("{part:?} is not UTF-8 in percent-encoding")));
+        return Err(Refusal::bad_request(format!("{part:?} is not valid percent-encoded UTF-8")));
     }
-    // What is no query is refused by whoever reads it.
+    // A malformed query is rejected later by the handler's extractor.
     let given = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
         .map_or_else(|_| Vec::new(), |given| given.0);
     let is_ours = request.uri().path().starts_with("/weir/");
     let own_call = call_of(calls, request).filter(|_| is_ours);
     for (name, value) in &given {
         let name = name.as_str();
-        paths::check_length("the name of a parameter", name)?;
+        paths::check_length("the parameter name", name)?;
         if !TAKEN.contains(&name) && (is_ours || TAKEN.iter().any(|taken| is_slip(name, taken))) {
             let meant =
                 nearest(name, TAKEN).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
-            return Err(Refusal::bad_request(format!("no call has a parameter {name:?}{meant}")));
+            return Err(Refusal::bad_request(format!("unknown query parameter {name:?}{meant}")));
         }
         if let Some(call) = own_call.filter(|call| !call.query.contains(&name)) {
             let known = if call.query.is_empty() { "none".to_owned() } else { call.query.join(", ") };
             return Err(Refusal::bad_request(format!(
-                "unknown field `{name}` in the query; this call has {known}"
+                "unknown field `{name}` in the query; supported parameters: {known}"
             )));
         }
         if let Some((_, reason)) = UNSUPPORTED_FLAGS.iter().find(|(flag, _)| *flag == name)
@@ -114,7 +120,7 @@ fn call_of<'c>(calls: &'c [Call], request: &Request) -> Option<&'c Call> {
     calls.iter().find(|call| call.path == route && call.method.eq_ignore_ascii_case(method))
 }
 
-/// Whether so few letters are wrong that nothing else can be meant.
+/// Returns whether `name` is so close to `expected` that it must be a typo.
 fn is_slip(name: &str, meant: &str) -> bool {
     strsim::damerau_levenshtein(name, meant) <= meant.len() / 4
 }
@@ -124,8 +130,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_slips_of_the_pen_are_taken_for_one() {
-        /// Sent by Pulsar's clients, and without effect here.
+    fn typo_detection_ignores_pulsar_parameters() {
+        /// Parameters that Pulsar's clients send and weir ignores.
         const PULSARS: [&str; 9] = [
             "authoritative",
             "createLocalTopicOnly",

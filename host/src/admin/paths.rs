@@ -1,12 +1,13 @@
-//! Request paths as Pulsar reads them. They are rewritten before routing, so that handlers percent-decode once.
+//! Path normalization that follows Pulsar's decoding rules. Paths are rewritten before routing, so that
+//! handlers percent-decode exactly once.
 //!
 //! - One trailing slash is ignored.
-//! - Pulsar's admin clients form-encode a topic's name, so `+` is a space.
-//! - They form-encode a subscription's name below a topic twice, and below a namespace once.
+//! - Pulsar's admin clients form-encode a topic name, so `+` is a space.
+//! - They form-encode a subscription name twice in topic paths and once in namespace paths.
 //!
-//! A client that percent-encodes a name only once still reaches it, if nothing exists under Pulsar's reading. For calls
-//! that change something this holds only without a `User-Agent`, as weir's own client calls: a repeated deletion by a
-//! Pulsar client must not find another name.
+//! A name that was percent-encoded only once is still resolved if nothing exists under Pulsar's
+//! interpretation. For mutating requests this fallback applies only without a `User-Agent` header, which is
+//! how weir's own client calls. Otherwise a deletion retried by a Pulsar client could match a different name.
 //!
 //! Source: Pulsar `BaseResource.addParts`, `TopicsImpl` and `PersistentTopics`.
 
@@ -21,7 +22,7 @@ use weir_extension::names::MAX_NAME_BYTES;
 use super::errors::Refusal;
 use super::properties::decode;
 
-/// Rewrites the path of a request, or rejects it if it has a name that is too long.
+/// Rewrites the request path, or rejects the request if a name in it is too long.
 pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Result<(), Refusal> {
     let sent = without_slash(request.uri().path()).to_owned();
     let mut path = canonical(&sent)?;
@@ -36,7 +37,7 @@ pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Re
     path.extend(request.uri().query().map(|query| format!("?{query}")));
     *request.uri_mut() = path
         .parse::<Uri>()
-        .map_err(|error| Refusal::bad_request(format!("the URL is not valid: {error}")))?;
+        .map_err(|error| Refusal::bad_request(format!("invalid URL: {error}")))?;
     Ok(())
 }
 
@@ -65,7 +66,7 @@ impl Target {
         Some(Self { topic: TopicName::new(&topic).ok()?, subscription })
     }
 
-    /// Whether the topic exists, and whether the subscription does.
+    /// Returns whether the topic exists and whether the subscription exists.
     async fn existing(&self, broker: &Arc<Broker>) -> (bool, bool) {
         let Ok(partitions) = broker.partitions(&self.topic, false) else { return (false, false) };
         let Some(subscription) = &self.subscription else { return (true, false) };
@@ -80,12 +81,12 @@ fn without_slash(path: &str) -> &str {
     path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(path)
 }
 
-/// Rejects a name that is longer than any name in weir.
+/// Rejects a name that exceeds the maximum name length.
 pub(super) fn check_length(what: &str, name: &str) -> Result<(), Refusal> {
     if name.len() <= MAX_NAME_BYTES {
         return Ok(());
     }
-    Err(Refusal::bad_request(format!("{what} has {} bytes; the limit is {MAX_NAME_BYTES}", name.len())))
+    Err(Refusal::bad_request(format!("{what} is {} bytes, the limit is {MAX_NAME_BYTES}", name.len())))
 }
 
 fn canonical(path: &str) -> Result<String, Refusal> {
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn every_short_name_survives_the_encoding_of_the_admin_clients() {
+    fn short_names_round_trip_through_admin_client_encoding() {
         const ALPHABET: [char; 8] = ['%', '+', ' ', '/', '?', '2', 'B', 'ü'];
         let form = |name: &str| encode(name).replace("%20", "+");
         let path = |topic: &str, name: &str| format!("/admin/v2/persistent/t/n/{topic}/subscription/{name}");
@@ -157,13 +158,13 @@ mod tests {
             let name: String = (0..4).map(|place| ALPHABET[digits >> (3 * place) & 7]).collect();
             let sent = path(&form(&name), &form(&form(&name)));
             assert_eq!(canonical(&sent), Ok(path(&encode(&name), &encode(&name))), "{name:?}");
-            // Not encoded at all, it may mean anything, but it is no reason to fail.
+            // An unencoded name is ambiguous, but it must not cause an error.
             assert!(canonical(&path(&name, &name)).is_ok(), "{name:?}");
         }
     }
 
     #[test]
-    fn the_length_of_a_name_is_that_of_its_decoded_form() {
+    fn name_length_is_checked_after_decoding() {
         let path = |bytes| format!("/admin/v2/persistent/t/n/x/subscription/{}", "%253A".repeat(bytes));
         assert!(canonical(&path(MAX_NAME_BYTES)).is_ok());
         assert_eq!(canonical(&path(MAX_NAME_BYTES + 1)).unwrap_err().status, 400);

@@ -1,4 +1,4 @@
-//! What the calls for policies of namespaces and topics have in common.
+//! Helpers shared by the policy routes of namespaces and topics.
 
 use axum::Json;
 use axum::extract::State;
@@ -10,14 +10,15 @@ use weir_broker::{PolicyOf, TopicPolicy};
 use super::Shared;
 use super::errors::Refusal;
 
-/// Whether what holds is asked for, all levels together, and not what one level says.
+/// The `applied` parameter, which requests the effective policy merged from all levels instead of one level's
+/// setting.
 #[derive(Deserialize)]
 pub(super) struct Applied {
     #[serde(default)]
     pub(super) applied: bool,
 }
 
-/// What nobody has said is no content, as for Java clients.
+/// Returns the value as JSON, or 204 No Content if it is unset, as Java clients expect.
 pub(super) fn or_nothing<T: Serialize>(value: Option<T>) -> Response {
     value.map_or_else(|| StatusCode::NO_CONTENT.into_response(), |value| Json(value).into_response())
 }

@@ -1,19 +1,18 @@
-//! `?properties=k1=v1,k2=v2` of a listing.
+//! Parser for the `?properties=k1=v1,k2=v2` parameter of a topic listing.
 //!
-//! Pulsar decodes it twice: the whole parameter as part of the address, then each key and each value as
-//! a form does (`+` is a space). So a key or value that holds `,`, `=`, `+` or `%` has to be encoded once
-//! for itself and once more with the address; a `=` in a value is taken as it stands, too.
+//! Pulsar decodes it twice: first the whole parameter as part of the URL, then each key and value with form
+//! decoding (`+` is a space). A key or value that contains `,`, `=`, `+` or `%` must therefore be encoded
+//! twice. An unencoded `=` in a value is also accepted.
 //!
-//! Pulsar leaves out what it cannot read, which turns a typing error into a list of everything. Here
-//! that is an error that names the item.
+//! Pulsar skips malformed items, so a typo lists every topic. weir returns an error that names the item.
 
 use std::collections::BTreeMap;
 
-/// The properties of a listing, from the parameter after its first decoding. Blank: none. The last one
-/// of a name stands.
+/// Parses the parameter after its first decoding. A blank parameter yields no properties. If a key is
+/// repeated, the last value wins.
 ///
 /// # Errors
-/// With a sentence that names the malformed item.
+/// Returns a message that names the malformed item.
 pub(super) fn parse(parameter: &str) -> Result<BTreeMap<String, String>, String> {
     if parameter.trim().is_empty() {
         return Ok(BTreeMap::new());
@@ -23,7 +22,7 @@ pub(super) fn parse(parameter: &str) -> Result<BTreeMap<String, String>, String>
         let wrong =
             |reason: &str| format!("properties: item {item:?} {reason}; expected key=value,key=value");
         if item.trim().is_empty() {
-            return Err(wrong("is empty: there is a comma too many"));
+            return Err(wrong("is empty (extra comma)"));
         }
         let (key, value) = item.split_once('=').ok_or_else(|| wrong("has no ="))?;
         let key = decode(key.trim()).ok_or_else(|| wrong("has a key that is not valid percent-encoding"))?;
@@ -37,7 +36,8 @@ pub(super) fn parse(parameter: &str) -> Result<BTreeMap<String, String>, String>
     Ok(properties)
 }
 
-/// Undoes form encoding. `None` when a `%` is not followed by two hex digits, or the bytes are not UTF-8.
+/// Decodes form encoding. Returns `None` if a `%` is not followed by two hex digits or the result is not
+/// UTF-8.
 pub(super) fn decode(text: &str) -> Option<String> {
     let mut bytes = text.bytes();
     let mut decoded = Vec::with_capacity(text.len());
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_read_as_pulsar_reads_them() {
+    fn parses_properties_like_pulsar() {
         check("", &[]);
         check("  ", &[]);
         check("a=1,b=2", &[("a", "1"), ("b", "2")]);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_items_are_named() {
+    fn error_names_the_malformed_item() {
         refused("a", "a");
         refused("a=1,b", "b");
         refused("=x", "=x");

@@ -1,4 +1,4 @@
-//! Messages in quarantine: listed, shown, released, dropped.
+//! Admin routes to list, show, release and drop quarantined messages.
 
 use std::sync::Arc;
 
@@ -23,13 +23,13 @@ pub(super) use id::MessageId;
 
 pub(super) fn routes() -> Api {
     const WHICH: &[&str] = &["topic", "subscription", "message", "all"];
-    let list = get(list, "Messages in quarantine").query(&["topic", "subscription", "after", "limit"]);
-    let show = get(show, "One of them, and what is in it").query(&["topic", "subscription", "message"]);
+    let list = get(list, "List quarantined messages").query(&["topic", "subscription", "after", "limit"]);
+    let show = get(show, "Get a quarantined message with its content").query(&["topic", "subscription", "message"]);
     Api::new()
         .route("/quarantine", list)
         .route("/quarantine/message", show)
-        .route("/quarantine/release", post(release, "Have messages judged again").query(WHICH))
-        .route("/quarantine/drop", post(drop_them, "Acknowledge messages for good").query(WHICH))
+        .route("/quarantine/release", post(release, "Release quarantined messages for re-evaluation").query(WHICH))
+        .route("/quarantine/drop", post(drop_them, "Drop quarantined messages by acknowledging them permanently").query(WHICH))
 }
 
 #[derive(Deserialize)]
@@ -37,7 +37,7 @@ pub(super) fn routes() -> Api {
 struct Listed {
     topic: TopicName,
     subscription: Option<String>,
-    /// Where the page before ended.
+    /// The `next` cursor of the previous page.
     after: Option<After>,
     limit: Option<usize>,
 }
@@ -60,7 +60,7 @@ struct Meant {
     all: bool,
 }
 
-/// Of a topic, all partitions together; of one subscription, or of all.
+/// Lists the quarantined messages of a topic across all partitions, for one subscription or for all.
 async fn list(State(admin): Shared, Params(asked): Params<Listed>) -> Result<Json<QuarantinePage>, Refusal> {
     let most = asked.limit.unwrap_or(MAX_QUARANTINE_PAGE).clamp(1, MAX_QUARANTINE_PAGE);
     let mut page = QuarantinePage::default();
@@ -108,7 +108,7 @@ async fn show(State(admin): Shared, Params(asked): Params<One>) -> Result<Json<Q
         several => {
             let ids: Vec<String> = several.iter().map(|one| id_of(topic.name(), one).to_string()).collect();
             let reason = format!(
-                "{} messages of that entry are in quarantine; name one: {}",
+                "{} messages of that entry are quarantined; specify one of: {}",
                 ids.len(),
                 ids.join(", ")
             );
@@ -119,7 +119,7 @@ async fn show(State(admin): Shared, Params(asked): Params<One>) -> Result<Json<Q
     let (message, missing) = match entry.map(|entry| pulsar::show(&entry, one.place.index, limit)) {
         Some(Ok(message)) => (Some(message), None),
         Some(Err(reason)) => (None, Some(reason)),
-        None => (None, Some("its entry is not stored any more".to_owned())),
+        None => (None, Some("its entry is no longer stored".to_owned())),
     };
     Ok(Json(QuarantinedMessage { quarantined: shown(topic.name(), &subscription, one), message, missing }))
 }
@@ -146,7 +146,7 @@ async fn drop_them(
     Ok(Json(QuarantineChanged { messages }))
 }
 
-/// The topics that hold what is meant, and what of it.
+/// Resolves the parameters to the topics or partitions involved and the messages selected in each.
 async fn meant(admin: &Admin, asked: &Meant) -> Result<Vec<(Arc<Topic>, WhichQuarantined)>, Refusal> {
     let message = match (&asked.message, asked.all) {
         (Some(message), false) => message,
@@ -154,7 +154,7 @@ async fn meant(admin: &Admin, asked: &Meant) -> Result<Vec<(Arc<Topic>, WhichQua
             let mut all = Vec::new();
             for topic in topics(admin, &asked.topic)? {
                 let topic = admin.broker.topic(&topic, false).await?;
-                // A subscription to a partitioned topic has not come to all partitions yet, perhaps.
+                // The subscription may not exist on every partition yet.
                 if topic.subscriptions().contains(&asked.subscription) {
                     all.push((topic, WhichQuarantined::All));
                 }
@@ -167,15 +167,15 @@ async fn meant(admin: &Admin, asked: &Meant) -> Result<Vec<(Arc<Topic>, WhichQua
             };
         }
         (Some(_), true) => {
-            return Err(Refusal::bad_request("message and all=true are both given; one has to go"));
+            return Err(Refusal::bad_request("message and all=true are mutually exclusive"));
         }
-        (None, false) => return Err(Refusal::bad_request("neither message nor all=true is given")),
+        (None, false) => return Err(Refusal::bad_request("either message or all=true is required")),
     };
     let topic = lying_in(admin, &asked.topic, message).await?;
     Ok(vec![(topic, WhichQuarantined::These(vec![(message.position, message.index)]))])
 }
 
-/// The topic itself, or its partitions.
+/// Returns the topic itself, or its partitions if it is partitioned.
 fn topics(admin: &Admin, topic: &TopicName) -> Result<Vec<TopicName>, Refusal> {
     Ok(match admin.broker.partitions(topic, false)? {
         None => vec![topic.clone()],
@@ -183,7 +183,7 @@ fn topics(admin: &Admin, topic: &TopicName) -> Result<Vec<TopicName>, Refusal> {
     })
 }
 
-/// The topic, or the partition of it, that a message lies in.
+/// Returns the topic or partition that stores a message.
 pub(super) async fn lying_in(
     admin: &Admin,
     topic: &TopicName,
@@ -193,8 +193,8 @@ pub(super) async fn lying_in(
         (Some(partitions), Some(partition)) if partition < partitions => topic.with_partition(partition),
         (Some(partitions), _) => {
             return Err(Refusal::bad_request(format!(
-                "{topic} has {partitions} partitions, and message {message} names none of them; \
-                 expected ledger:entry:partition"
+                "{topic} has {partitions} partitions, but message ID {message} does not name one of \
+                     them; expected ledger:entry:partition"
             )));
         }
         (None, Some(partition)) if topic.partition() != Some(partition) => {

@@ -1,8 +1,8 @@
-//! A replay: a candidate and the version in force over messages that are stored, told line by line as it goes.
+//! Replay of stored messages through a candidate and the active version, with results streamed line by line.
 //!
-//! It runs on a thread of its own that stands back, reads no faster than its share of a processor allows, and
-//! ends when the client goes away, weir stops, or its time is over. Nothing is delivered, acknowledged or
-//! counted.
+//! A replay runs on its own low-priority thread and is throttled to its CPU share. It ends when the client
+//! disconnects, weir shuts down, or the time limit expires. It does not deliver or acknowledge messages, and
+//! does not affect metrics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,28 +27,30 @@ use super::extensions::{blocking, received};
 use super::names::{Class, Params};
 use super::{Admin, MAX_REPLAYS, Shared};
 
-/// How many messages are judged if nobody says how many.
+/// Number of messages to evaluate if the request has no `count` parameter.
 const COUNT: u64 = 10_000;
 
-/// Lines that wait for a client that takes them slowly; then nothing more is judged.
+/// Lines buffered for a slow client. Evaluation pauses while the buffer is full.
 const LINES: usize = 256;
 
-/// How often something is said, whether there is a difference or not: the listener closes what does not move.
+/// Interval between progress lines. They are sent even without differences, because the listener closes idle
+/// connections.
 const SAID_EVERY: Duration = Duration::from_secs(1);
 
-/// How soon an end is noticed.
+/// Interval at which a throttled replay checks for cancellation.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Written behind a line that says only that it goes on: more than the listener wants to see move.
+/// Padding after a progress line, to exceed the listener's minimum progress.
 const SPACES: usize = 512;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReplayParams {
     topic: String,
-    /// Whose binding says how the class is configured, and what the messages are named with.
+    /// Subscription whose binding supplies the class configuration, and whose name the messages are evaluated
+    /// under.
     subscription: Option<String>,
-    /// `earliest`, a message id, or milliseconds since 1970.
+    /// `earliest`, a message ID, or milliseconds since the Unix epoch.
     #[serde(default)]
     from: Begin,
     #[serde(default = "count")]
@@ -59,7 +61,7 @@ fn count() -> u64 {
     COUNT
 }
 
-/// Where to begin.
+/// Start position of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 enum Begin {
@@ -75,8 +77,8 @@ impl TryFrom<String> for Begin {
     fn try_from(text: String) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "from is {text:?}, expected earliest, a message id (ledger:entry, what follows is passed over) \
-                 or milliseconds since 1970"
+                "from is {text:?}, expected earliest, a message id (ledger:entry; further parts are \
+                     ignored) or milliseconds since 1970"
             )
         };
         if text == "earliest" {
@@ -95,7 +97,7 @@ impl TryFrom<String> for Begin {
     }
 }
 
-/// A replay under way, on its thread.
+/// A running replay, owned by its thread.
 struct Run {
     class: ClassName,
     replay: Replay,
@@ -104,15 +106,17 @@ struct Run {
     until: Instant,
     lines: mpsc::Sender<String>,
     stop: CancellationToken,
-    /// When something was said last, and how often something is to be.
+    /// Time of the last progress line, and the interval between such lines.
     said: Instant,
     says_every: Duration,
     _place: OwnedSemaphorePermit,
 }
 
-/// Without a body, the candidate of the class; with one, the component that it is, which is not kept. (Its
-/// configuration is in the header `X-Weir-Config`.) Answered in lines of JSON: a `difference` for each message,
-/// `judged` now and then, and at the end either `diff`, with how it ended, or `error`.
+/// Starts a replay. With an empty body it uses the candidate of the class. Otherwise it uses the component in
+/// the body, with the configuration from `X-Weir-Config`, and does not store it.
+///
+/// The response is newline-delimited JSON: a `difference` for each message whose verdicts differ, periodic
+/// `judged` progress lines, and finally either `diff` with the reason for ending, or `error`.
 pub(super) async fn replay(
     State(admin): Shared,
     Class(class): Class,
@@ -123,7 +127,7 @@ pub(super) async fn replay(
 ) -> Result<Response, Refusal> {
     let name = TopicName::new(&params.topic)?;
     let place = Arc::clone(&admin.replays).try_acquire_owned().map_err(|_all_taken| {
-        let reason = format!("{MAX_REPLAYS} replays are under way, no more may be at one time");
+        let reason = format!("too many replays are running (the limit is {MAX_REPLAYS})");
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
     let candidate = candidate(&admin, &class, peer, &headers, body).await?;
@@ -136,7 +140,7 @@ pub(super) async fn replay(
     };
     let replay = topic.replay(params.subscription, from).await?;
     let share = admin.config.plugins.replay_share.0;
-    // What is not configured yet is configured here: it may take its deadline.
+    // This may configure an extension, which can block for up to its deadline.
     let rehearsal =
         blocking(&admin, move |extensions| Rehearsal::new(extensions, candidate, config.as_ref(), share));
     let unusable = |reason| Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
@@ -157,7 +161,7 @@ pub(super) async fn replay(
     };
     let thread = std::thread::Builder::new().name("weir-replay".to_owned()).spawn(move || run.finish());
     thread.map_err(|error| {
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("no thread for a replay: {error}"))
+        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot start a replay thread: {error}"))
     })?;
     let lines = stream::unfold(told, |mut told| async move {
         let line = told.recv().await?;
@@ -166,7 +170,7 @@ pub(super) async fn replay(
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 
-/// The candidate of the class, or the component that was sent.
+/// Returns the uploaded component as a temporary candidate, or the registered candidate if the body is empty.
 async fn candidate(
     admin: &Admin,
     class: &ClassName,
@@ -176,7 +180,7 @@ async fn candidate(
 ) -> Result<Arc<Candidate>, Refusal> {
     let sent = received(admin, headers, body).await?;
     if sent.bytes.is_empty() {
-        let none = || Refusal::not_found(format!("{class} has no candidate, and no component was sent"));
+        let none = || Refusal::not_found(format!("{class} has no candidate, and the request contains no component"));
         let candidate = admin.extensions.candidate(class).ok_or_else(none)?;
         return match candidate.stopped() {
             None => Ok(candidate.apart()),
@@ -195,7 +199,7 @@ async fn candidate(
     Ok(blocking(admin, move |extensions| extensions.rehearsed(source)).await??)
 }
 
-/// The configuration that the class has where the binding of this subscription names it.
+/// Returns the configuration that the subscription's binding gives to the class.
 fn configured_by(
     admin: &Admin,
     topic: &TopicName,
@@ -208,8 +212,8 @@ fn configured_by(
     match filters.into_iter().find(|filter| filter.class == *class) {
         Some(filter) => Ok(filter.config.clone()),
         None => Err(Refusal::conflict(format!(
-            "no binding has {class} between {topic} and subscription {subscription}; without a subscription it is \
-             judged with the configuration of the class"
+            "{class} is not bound to subscription {subscription} of {topic}; omit the subscription \
+                 to use the configuration of the class"
         ))),
     }
 }
@@ -224,26 +228,26 @@ impl Run {
                 json!({ "diff": diff, "unreadable": unreadable, "ended": ended })
             }
             Ok(None) => {
-                info!(class = %self.class, "replay given up: nobody waits for it, or weir stops");
+                info!(class = %self.class, "replay cancelled: the client disconnected or weir is shutting down");
                 return;
             }
             Err(reason) => json!({ "error": reason }),
         };
-        // Nobody may be there any more.
+        // The client may have disconnected.
         let _gone = self.lines.blocking_send(format!("{last}\n"));
     }
 
-    /// How it ended; `None` if nobody wants to know.
+    /// Evaluates messages and returns the reason for ending, or `None` if the replay was cancelled.
     fn judge_all(&mut self) -> Result<Option<String>, String> {
         while self.left > 0 {
             if Instant::now() >= self.until {
-                return Ok(Some("its time is over (plugins.replay-longest)".to_owned()));
+                return Ok(Some("time limit reached (plugins.replay-longest)".to_owned()));
             }
             if let Some(reason) = self.rehearsal.stopped() {
                 return Ok(Some(format!("the candidate was stopped: {reason}")));
             }
             let Some(messages) = self.replay.read().map_err(|error| error.to_string())? else {
-                return Ok(Some("at the end of what is stored".to_owned()));
+                return Ok(Some("end of stored messages reached".to_owned()));
             };
             let rows = messages.messages().min(self.left);
             self.left -= rows;
@@ -258,10 +262,10 @@ impl Run {
                 return Ok(None);
             }
         }
-        Ok(Some("as many messages as were asked for".to_owned()))
+        Ok(Some("requested message count reached".to_owned()))
     }
 
-    /// Waits for its share of a processor; `false` if there is nobody to wait for.
+    /// Sleeps as needed to stay within the CPU share. Returns `false` if the replay was cancelled.
     fn goes_on(&mut self) -> bool {
         loop {
             if self.stop.is_cancelled() || self.lines.is_closed() {
@@ -270,7 +274,7 @@ impl Run {
             if self.said.elapsed() >= self.says_every {
                 self.said = Instant::now();
                 let line = json!({ "judged": self.rehearsal.diff().messages });
-                // A client that has lines to take needs no more of them.
+                // If the buffer is full, the client has lines to read and needs no progress line.
                 drop(self.lines.try_send(format!("{line}{:SPACES$}\n", "")));
             }
             let now = Instant::now();
@@ -293,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_begins_where_it_is_told() {
+    fn parses_start_position() {
         let at = Begin::At(Position { ledger: 7, entry: 9 });
         check("earliest", Begin::Earliest);
         check("7:9", at);

@@ -1,7 +1,8 @@
-//! Memory limit for the responses of the admin listener.
+//! Memory limit for admin responses.
 //!
-//! The size of a response is known only after its handler has run. So each GET route runs a few handlers at a time,
-//! and a handler keeps its slot until its response has a reservation in the [`BufferBudget`].
+//! The size of a response is known only after its handler has run. Each GET route therefore runs a limited
+//! number of handlers concurrently, and a handler holds its slot until its response has a reservation in the
+//! [`BufferBudget`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use super::errors::Refusal;
 use crate::buffers::{BufferBudget, SMALL_BUFFER_BYTES};
 use crate::kept::keeping;
 
-/// Handlers of one GET route that run at the same time. Further requests wait.
+/// Maximum concurrent handlers of one GET route. Further requests wait.
 const MAX_HANDLERS_PER_ROUTE: usize = 8;
 
-/// The budget, and the handler slots of each route.
+/// The response memory budget and the handler slots of each route.
 pub(super) struct ResponseLimits {
     budget: Arc<BufferBudget>,
     slots: HashMap<String, Semaphore>,

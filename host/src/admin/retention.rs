@@ -1,6 +1,6 @@
-//! How long what is acknowledged is kept: the policies of namespaces and topics; and having it deleted now.
+//! Admin routes for the retention policy of namespaces and topics, and for trimming and truncating topics.
 //!
-//! Source of the addresses and texts: Pulsar's `Namespaces` and `PersistentTopics`.
+//! Source of paths and messages: Pulsar's `Namespaces` and `PersistentTopics`.
 
 use axum::Json;
 use axum::extract::State;
@@ -19,32 +19,32 @@ use crate::config::Storage;
 
 const BODY: &str = "{\"retentionTimeInMinutes\": 60, \"retentionSizeInMB\": -1}";
 
-/// Below a topic.
+/// Returns the topic routes.
 pub(super) fn of_topics() -> Api {
-    let policy = get(of_topic, "How long a topic keeps what is acknowledged; -1 is without end")
+    let policy = get(of_topic, "Get the retention policy of a topic (-1 means unlimited)")
         .query(&["applied"])
-        .post(set_of_topic, "Set it")
+        .post(set_of_topic, "Set the retention policy of a topic")
         .body(BODY)
-        .delete(remove_of_topic, "Take it back");
+        .delete(remove_of_topic, "Remove the retention policy of a topic");
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/retention", policy)
         .route(
             "/{tenant}/{namespace}/{topic}/trim",
-            post(trim, "Delete the ledgers that nobody needs and retention does not keep"),
+            post(trim, "Delete the fully acknowledged ledgers that retention does not keep"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/truncate",
-            delete(truncate, "Acknowledge everything for all subscriptions, and delete it"),
+            delete(truncate, "Acknowledge all messages on all subscriptions and delete them"),
         )
 }
 
-/// Below a namespace.
+/// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
     let policy =
-        get(of_namespace, "How long topics of a namespace keep what is acknowledged; -1 is without end")
-            .post(set_of_namespace, "Set it")
+        get(of_namespace, "Get the retention policy of a namespace (-1 means unlimited)")
+            .post(set_of_namespace, "Set the retention policy of a namespace")
             .body(BODY)
-            .delete(remove_of_namespace, "Take it back");
+            .delete(remove_of_namespace, "Remove the retention policy of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/retention", policy)
 }
 
@@ -64,7 +64,7 @@ impl From<RetentionPolicy> for Kept {
 }
 
 impl From<&Storage> for Kept {
-    /// What holds where nobody has said anything, rounded up.
+    /// Returns the configured default retention, rounded up to whole minutes and megabytes.
     fn from(storage: &Storage) -> Self {
         let minutes = storage.retention_time.map(|time| time.as_secs().div_ceil(60));
         let size = storage.retention_size.map(|size| size.0.div_ceil(1024 * 1024));
@@ -75,7 +75,8 @@ impl From<&Storage> for Kept {
     }
 }
 
-/// Refuses what makes no sense, in Pulsar's words: one limit of 0 would keep nothing, whatever the other says.
+/// Validates a policy, using Pulsar's error messages. A single limit of 0 is invalid because it would retain
+/// nothing regardless of the other limit.
 pub(super) fn check(Kept { time, size }: Kept) -> Result<RetentionPolicy, Refusal> {
     let wrong = |reason| Err(Refusal::bad_request(format!("Invalid retention policy: {reason}")));
     if size < -1 {
@@ -159,7 +160,7 @@ fn stores(name: &weir_broker::TopicName) -> Result<(), Refusal> {
         Domain::Persistent => Ok(()),
         Domain::NonPersistent => Err(Refusal::new(
             StatusCode::PRECONDITION_FAILED,
-            format!("{name} is a non-persistent topic: there is nothing to delete"),
+            format!("{name} is a non-persistent topic and has no stored messages to delete"),
         )),
     }
 }

@@ -1,4 +1,4 @@
-//! The topics of RocketMQ clients: their queues, and how far groups have come.
+//! Admin route that lists RocketMQ topics with their queues and consumer group offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::names::Params;
 
 pub(super) fn routes() -> Api {
     let topics =
-        get(topics, "The topics of RocketMQ clients, with their queues, and how far groups have come");
+        get(topics, "List RocketMQ topics with their queues and consumer group offsets");
     Api::new().route("/rocketmq/topics", topics.query(&["topic"]))
 }
 
@@ -31,11 +31,11 @@ async fn topics(
     Params(asked): Params<Asked>,
 ) -> Result<Json<Vec<RocketmqTopic>>, Refusal> {
     let queues = Arc::clone(&admin.queues);
-    // There may be a hundred thousand topics, and a million offsets.
+    // Use a blocking thread: there may be 100,000 topics and a million offsets.
     let told = tokio::task::spawn_blocking(move || match asked.topic {
         Some(name) => match queues.topic(&name) {
             Some(topic) => Ok(vec![told(&queues, &topic)]),
-            None => Err(Refusal::not_found(format!("there is no topic {name} of RocketMQ clients"))),
+            None => Err(Refusal::not_found(format!("RocketMQ topic {name} does not exist"))),
         },
         None => {
             let topics = queues.names().into_iter().filter_map(|name| queues.topic(&name));
@@ -47,11 +47,12 @@ async fn topics(
     told.await.map_err(|_stopping| Refusal::unavailable())?.map(Json)
 }
 
-/// Its groups' offsets are as many as were committed: who makes up names has committed them.
+/// Describes a topic. Group offsets are sparse, with one entry per committed offset, because clients can
+/// create any number of groups.
 fn told(all: &Queues, topic: &Arc<QueueTopic>) -> RocketmqTopic {
     let (mut queues, mut groups) = (Vec::new(), BTreeMap::<Arc<str>, BTreeMap<usize, u64>>::new());
     for (number, queue) in (0..topic.len()).filter_map(|number| Some((number, topic.queue(number)?))) {
-        // Before its end: a group is not ahead of what is told.
+        // Read the offsets before the queue's end, so that no group appears to be ahead of it.
         for (group, offset) in all.offsets(queue) {
             groups.entry(group).or_default().insert(number, offset);
         }

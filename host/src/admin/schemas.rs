@@ -1,7 +1,7 @@
-//! The schemas of topics, and how strictly new ones are compared with them.
+//! Admin routes for topic schemas and the schema compatibility strategy.
 //!
-//! Source of addresses, members and statuses: what Pulsar 4.2.4 answers. One answer is another: of a schema that is not
-//! compatible it says so, where Pulsar's server fails.
+//! Source of paths, fields and status codes: the responses of Pulsar 4.2.4. One response differs: weir
+//! reports that a schema is incompatible where Pulsar returns a server error.
 
 use std::collections::BTreeMap;
 
@@ -18,34 +18,34 @@ use super::api::{Api, get, post};
 use super::errors::Refusal;
 use super::names::{InNamespace, Named, Params, Segments, Sent, from_json};
 
-/// Everything under `/admin/v2/schemas`.
+/// Returns the routes under `/admin/v2/schemas`.
 pub(super) fn routes() -> Api {
     const SCHEMA: &str = "{\"type\": \"JSON\", \"schema\": \"…\", \"properties\": {}}";
-    let schema = get(latest, "The newest schema of a topic")
-        .post(add, "Add a schema, if it is compatible")
+    let schema = get(latest, "Get the latest schema of a topic")
+        .post(add, "Add a schema if it is compatible")
         .body(SCHEMA)
         .delete(delete, "Delete the schemas of a topic")
         .query(&["force"]);
-    let one = get(version, "One version of a topic's schemas");
-    let compatibility = post(compatibility, "Whether a schema is compatible with a topic's").body(SCHEMA);
-    let version = post(version_of, "The version that a schema has").body(SCHEMA);
+    let one = get(version, "Get one schema version of a topic");
+    let compatibility = post(compatibility, "Test whether a schema is compatible with the schemas of a topic").body(SCHEMA);
+    let version = post(version_of, "Get the version number of a schema").body(SCHEMA);
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/schema", schema)
         .route("/{tenant}/{namespace}/{topic}/schema/{version}", one)
-        .route("/{tenant}/{namespace}/{topic}/schemas", get(all, "All schemas of a topic"))
+        .route("/{tenant}/{namespace}/{topic}/schemas", get(all, "List the schemas of a topic"))
         .route("/{tenant}/{namespace}/{topic}/compatibility", compatibility)
         .route("/{tenant}/{namespace}/{topic}/version", version)
-        // They are of the name, whatever the domain.
+        // Schemas belong to the topic name, regardless of its domain.
         .map(|routes| routes.layer(Extension(Domain::Persistent)))
 }
 
-/// Below a namespace.
+/// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
-    let strategy = get(strategy, "How strictly new schemas are compared").put(set_strategy, "Set it");
+    let strategy = get(strategy, "Get the schema compatibility strategy of a namespace").put(set_strategy, "Set the schema compatibility strategy of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/schemaCompatibilityStrategy", strategy)
 }
 
-/// What is sent for a schema.
+/// Request body that contains a schema.
 #[derive(Deserialize)]
 struct Payload {
     #[serde(rename = "type")]
@@ -58,7 +58,7 @@ struct Payload {
 
 fn read(Sent(body): &Sent) -> Result<Schema, Refusal> {
     let Payload { kind, schema, properties } =
-        from_json(body, "a schema, as in {\"type\": \"JSON\", \"schema\": \"…\", \"properties\": {}}")?;
+        from_json(body, "a schema such as {\"type\": \"JSON\", \"schema\": \"…\", \"properties\": {}}")?;
     let data = match kind {
         SchemaKind::KeyValue => key_value::from_json(&schema).map_err(invalid)?,
         _ => schema.into_bytes(),
@@ -102,7 +102,7 @@ async fn version(
 ) -> Result<Json<Shown>, Refusal> {
     let text = segments.get("version").map(String::as_str).unwrap_or_default();
     let wanted: u64 = text.parse().map_err(|_the_text_is_shown| {
-        Refusal::bad_request(format!("{text:?} is no version; expected a number"))
+        Refusal::bad_request(format!("invalid schema version {text:?}; expected a number"))
     })?;
     let found = admin.broker.schema(&topic, Some(wanted)).await?;
     Shown::of(found.ok_or_else(not_found)?).map(Json)
@@ -128,7 +128,7 @@ struct DeleteParams {
     force: bool,
 }
 
-/// With `force` nothing is left of them, and versions begin anew.
+/// Deletes the schemas of a topic. With `force`, their history is erased and version numbers restart.
 async fn delete(
     State(admin): Shared,
     Named(topic): Named,
@@ -155,7 +155,7 @@ async fn compatibility(State(admin): Shared, Named(topic): Named, body: Sent) ->
     Ok((StatusCode::ACCEPTED, Json(answer)).into_response())
 }
 
-/// −1 of one that the topic does not have.
+/// Returns the version of a schema, or −1 if the topic does not have it.
 async fn version_of(State(admin): Shared, Named(topic): Named, body: Sent) -> Result<Json<Value>, Refusal> {
     let schema = read(&body)?;
     let known = admin.broker.schemas(&topic).await?;
@@ -163,13 +163,13 @@ async fn version_of(State(admin): Shared, Named(topic): Named, body: Sent) -> Re
     Ok(Json(json!({ "version": version.map_or(json!(-1), Value::from) })))
 }
 
-/// `UNDEFINED` where the namespace says nothing.
+/// Returns the strategy of a namespace, or `UNDEFINED` if none is set.
 async fn strategy(State(admin): Shared, InNamespace(name): InNamespace) -> Result<Json<Value>, Refusal> {
     let policy = admin.broker.topic_policy(&PolicyOf::Namespace(name))?;
     Ok(Json(policy.schema_compatibility.map_or(json!("UNDEFINED"), |strategy| json!(strategy))))
 }
 
-/// A strategy as clients send one; `UNDEFINED` is none.
+/// A compatibility strategy as sent by clients. `UNDEFINED` means unset.
 #[derive(Deserialize)]
 #[serde(untagged)]
 pub(super) enum Said {
@@ -198,7 +198,7 @@ async fn set_strategy(
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
     let said: Said =
-        from_json(&body, "a strategy, as in \"FULL\" or \"BACKWARD_TRANSITIVE\"; \"UNDEFINED\" is none")?;
+        from_json(&body, "a strategy such as \"FULL\" or \"BACKWARD_TRANSITIVE\" (\"UNDEFINED\" unsets it)")?;
     let strategy = said.strategy();
     let set = move |policy: &mut weir_broker::TopicPolicy| policy.schema_compatibility = strategy;
     admin.broker.change_topic_policy(PolicyOf::Namespace(name), set).await?;

@@ -1,5 +1,5 @@
-//! The admin address while weir starts: who asks whether it is ready is told what is waited for, and every other call
-//! waits for a moment.
+//! Startup gate for the admin server. During startup the readiness endpoint reports the current step, and all
+//! other requests wait briefly for startup to finish.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,16 +17,16 @@ use super::errors::Refusal;
 use super::{paths, status};
 use crate::buffers::{BlocksOthers, BufferBudget};
 
-/// How long a call waits for the end of the start before it is refused: most starts take less.
+/// Time that a request waits for startup to finish before it is rejected. Startup usually takes less.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A start under way.
+/// Holds requests until startup has finished.
 pub(crate) struct Start {
-    /// What is being done, for the end of a sentence.
+    /// Current startup step, as it appears after "weir is starting: ".
     step: Mutex<&'static str>,
-    /// All addresses, once they can be served.
+    /// The router and the broker, once startup has finished.
     served: watch::Sender<Option<(Router, Arc<Broker>)>>,
-    /// Memory for large responses. The listener needs it before the routes exist.
+    /// Memory budget for large responses. The listener needs it before the routes exist.
     budget: Arc<BufferBudget>,
     listing: OnceLock<Arc<Listing>>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Start {
 impl Start {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            step: Mutex::new("it begins"),
+            step: Mutex::new("initializing"),
             served: watch::Sender::new(None),
             budget: Arc::default(),
             listing: OnceLock::new(),
@@ -45,7 +45,7 @@ impl Start {
         Arc::clone(&self.budget)
     }
 
-    /// The condition under which a connection that does not read its response is closed.
+    /// Returns the condition under which a connection that does not read its response is closed.
     pub(super) fn blocks_others(self: &Arc<Self>) -> BlocksOthers {
         let this = Arc::clone(self);
         Arc::new(move || {
@@ -54,12 +54,12 @@ impl Start {
         })
     }
 
-    /// Notes what is done next.
+    /// Records the current startup step.
     pub(crate) fn step(&self, step: &'static str) {
         *self.step.lock() = step;
     }
 
-    /// From here on, all calls are answered.
+    /// Opens the gate so that requests reach `router`.
     pub(super) fn serve(&self, router: Router, broker: Arc<Broker>, listing: Arc<Listing>) {
         self.listing.get_or_init(|| listing);
         self.served.send_replace(Some((router, broker)));
@@ -70,7 +70,7 @@ impl Start {
     }
 }
 
-/// Answers a call, or waits until that can be done.
+/// Routes a request, first waiting for startup to finish if necessary.
 pub(super) async fn answer(State(start): State<Arc<Start>>, mut request: Request) -> Response {
     let served = start.served.borrow().clone();
     let served = match served {
@@ -86,7 +86,7 @@ pub(super) async fn answer(State(start): State<Arc<Start>>, mut request: Request
     };
     match served {
         Some((mut router, broker)) => match paths::normalize(&mut request, &broker).await {
-            // A router is always ready, and never fails.
+            // A router is always ready and never fails.
             Ok(()) => router.call(request).await.into_response(),
             Err(refusal) => refusal.into_response(),
         },

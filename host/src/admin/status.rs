@@ -1,4 +1,4 @@
-//! Whether weir is ready.
+//! Readiness endpoint.
 
 use std::sync::atomic::Ordering;
 
@@ -11,15 +11,16 @@ use serde_json::{Value, json};
 use super::api::{Api, get};
 use super::{Admin, Shared};
 
-/// Where it is asked for.
+/// Path of the readiness endpoint.
 pub(super) const PATH: &str = "/weir/v1/ready";
 
 pub(super) fn routes() -> Api {
-    Api::new().route("/ready", get(ready, "Whether clients may come, or why not"))
+    Api::new().route("/ready", get(ready, "Check readiness; returns the reason if not ready"))
 }
 
-/// 200 while clients may come; 503 with the reason before that (see [`starting`](super::starting)), once a stop has
-/// begun, while nothing can be stored, and while no topic can be listed.
+/// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
+/// [`starting`](super::starting)), during shutdown, while the store is not writable, and while topic listing
+/// is unavailable.
 async fn ready(State(admin): Shared) -> impl IntoResponse {
     match unready(&admin).await {
         None => (StatusCode::OK, Json(json!({ "ready": true }))),
@@ -27,21 +28,21 @@ async fn ready(State(admin): Shared) -> impl IntoResponse {
     }
 }
 
-/// The answer while clients had better not come.
+/// Builds the 503 response for a server that is not ready.
 pub(super) fn not_ready(reason: &str) -> (StatusCode, Json<Value>) {
     (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "ready": false, "reason": reason })))
 }
 
-/// Why clients had better not come; `None` if they may.
+/// Returns the reason why weir is not ready, or `None` if it is ready.
 pub(super) async fn unready(admin: &Admin) -> Option<String> {
     if !admin.ready.load(Ordering::Relaxed) {
-        return Some("weir is starting or stopping".to_owned());
+        return Some("weir is starting or shutting down".to_owned());
     }
-    // Nobody may write for a long time, and find out.
+    // Probe the store, because without writes a change in its state could go unnoticed for a long time.
     admin.broker.look_at_store().await;
     if let Some(paused) = admin.broker.paused() {
         return Some(paused.to_string());
     }
     let listed = admin.listing.ready().await;
-    listed.err().map(|error| format!("no topic can be listed (listing.class): {error}"))
+    listed.err().map(|error| format!("topic listing is unavailable (listing.class): {error}"))
 }

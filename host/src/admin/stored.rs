@@ -1,6 +1,6 @@
-//! Stored messages, as Pulsar's admin client looks at them, and subscriptions that it moves.
+//! Admin routes that read stored messages and move subscription cursors.
 //!
-//! Source of addresses and forms: Pulsar's `PersistentTopics`.
+//! Source of paths and formats: Pulsar's `PersistentTopics`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,57 +21,58 @@ use super::subscriptions::{on_any, topics};
 use super::{Admin, Shared};
 use crate::pulsar;
 
-/// Those of topics, under `/admin/v2/persistent`.
+/// Returns the topic routes, mounted under `/admin/v2/persistent`.
 pub(super) fn routes() -> Api {
     Api::new()
-        .route("/{tenant}/{namespace}/{topic}/lastMessageId", get(last, "Where the last message lies"))
+        .route("/{tenant}/{namespace}/{topic}/lastMessageId", get(last, "Get the ID of the last message"))
         .route(
             "/{tenant}/{namespace}/{topic}/messageid/{timestamp}",
-            get(published_since, "Where the first message lies that was published at or after a time"),
+            get(published_since, "Get the ID of the first message published at or after a timestamp"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/ledger/{ledger}/entry/{entry}",
-            get(one, "A stored message: its payload, and the rest in headers"),
+            get(one, "Get a message by ID: the payload in the body and the metadata in headers"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/examinemessage",
-            get(examine, "The nth stored message, from the begin or the end")
+            get(examine, "Get the nth stored message, counted from the earliest or the latest")
                 .query(&["initialPosition", "messagePosition"]),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/backlogSize",
-            put(backlog_size, "Bytes that are stored from a message on").body("a message id"),
+            put(backlog_size, "Get the number of bytes stored from a message ID onwards").body("a message ID"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/position/{number}",
-            get(peek, "The nth message that a subscription has not acknowledged; it stays where it is"),
+            get(peek, "Peek at the nth unacknowledged message of a subscription without moving its cursor"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/resetcursor",
-            post(reset, "Sets a subscription to a message").body("a message id, and whether it is excluded"),
+            post(reset, "Reset a subscription to a message ID").body("a message ID, and whether that message is excluded"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/resetcursor/{timestamp}",
-            post(reset_to_time, "Sets a subscription to a publish time, in milliseconds since 1970"),
+            post(reset_to_time, "Reset a subscription to a publish time, in milliseconds since the Unix epoch"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/skip_all",
-            post(skip_all, "Sets a subscription behind the last message"),
+            post(skip_all, "Clear the backlog of a subscription"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/skip/{number}",
             post(
                 skip,
-                "Acknowledges the next entries of a subscription, so many, whoever has them; a batch is one",
+                "Skip the next entries of a subscription, including delivered ones; a batch counts \
+                     as one entry",
             ),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/expireMessages/{seconds}",
-            post(expire, "Acknowledges what a subscription has waited for longer than these seconds"),
+            post(expire, "Expire the messages of a subscription that are older than the given number of seconds"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/all_subscription/expireMessages/{seconds}",
-            post(expire, "Likewise, for all subscriptions of a topic"),
+            post(expire, "Expire the messages of all subscriptions that are older than the given number of seconds"),
         )
 }
 
@@ -81,7 +82,7 @@ pub(super) fn routes() -> Api {
 pub(super) struct SentId {
     ledger_id: i64,
     entry_id: i64,
-    /// Negative or missing: the whole entry.
+    /// A negative or missing index selects the whole entry.
     batch_index: Option<i32>,
     #[serde(default, alias = "isExcluded")]
     excluded: bool,
@@ -89,10 +90,11 @@ pub(super) struct SentId {
 
 impl SentId {
     pub(super) fn read(body: &[u8]) -> Result<Self, Refusal> {
-        from_json(body, "a message id, as in {\"ledgerId\": 5, \"entryId\": 3}")
+        from_json(body, "a message ID such as {\"ledgerId\": 5, \"entryId\": 3}")
     }
 
-    /// The message that it names: −1:−1 is the begin, and two numbers as large as can be are the end.
+    /// Converts the ID to a seek target. −1:−1 is the earliest position, and `i64::MAX` for both parts is the
+    /// latest.
     pub(super) fn place(&self) -> SeekTo {
         match (u64::try_from(self.ledger_id), u64::try_from(self.entry_id)) {
             (Ok(ledger), _) if ledger >= i64::MAX as u64 => SeekTo::Latest,
@@ -119,7 +121,7 @@ fn id(topic: &TopicName, position: Option<Position>) -> Json<Value> {
     })
 }
 
-/// An entry as Pulsar shows one.
+/// Builds Pulsar's HTTP response for an entry.
 fn shown(admin: &Admin, (position, entry): &Placed) -> Result<Response, Refusal> {
     let limit = admin.config.limits.max_message_size.bytes();
     let unreadable = |reason| Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
@@ -129,8 +131,9 @@ fn shown(admin: &Admin, (position, entry): &Placed) -> Result<Response, Refusal>
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     let place = ("X-Pulsar-Message-ID", format!("{}:{}", position.ledger, position.entry));
     for (name, value) in std::iter::once(place).chain(headers) {
-        let name = HeaderName::from_bytes(name.as_bytes()).expect("a name of letters and dashes");
-        // A line feed in a key, say, cannot be told here: the message itself is more than that.
+        let name = HeaderName::from_bytes(name.as_bytes()).expect("header names contain only letters and dashes");
+        // Omit a value that is invalid in a header, such as a key with a line feed, and still return the
+        // message.
         if let Ok(value) = HeaderValue::from_str(&value) {
             response.headers_mut().insert(name, value);
         }
@@ -148,7 +151,7 @@ async fn last(State(admin): Shared, Named(name): Named) -> Result<Json<Value>, R
                 id["batchIndex"] = index.into();
             }
         }
-        // Retention has deleted it.
+        // Retention has deleted the entry.
         Err(BrokerError::MessageNotFound(_)) => {}
         Err(other) => return Err(other.into()),
     }
@@ -307,12 +310,12 @@ async fn skip(
 
 #[derive(Deserialize)]
 struct Expired {
-    /// All of them, without one.
+    /// `None` selects all subscriptions.
     subscription: Option<String>,
     seconds: u64,
 }
 
-/// Of each partition that has the subscription.
+/// Expires messages on each partition that has the subscription.
 async fn expire(
     State(admin): Shared,
     Named(name): Named,
@@ -328,7 +331,7 @@ async fn expire(
     on_any(expired, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
 }
 
-/// On each partition that has the subscription.
+/// Seeks the subscription on each partition that has it.
 async fn seek_all(
     admin: &Arc<Admin>,
     name: &TopicName,

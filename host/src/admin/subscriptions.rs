@@ -1,4 +1,4 @@
-//! Subscriptions of a topic; of all its partitions, if it has any.
+//! Admin routes for subscriptions. On a partitioned topic they apply to all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use super::stored::SentId;
 use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
-    let one = put(create, "Make a subscription")
-        .body("where it begins: a message id, or \"earliest\"")
+    let one = put(create, "Create a subscription")
+        .body("the start position: a message ID or \"earliest\"")
         .delete(delete, "Delete a subscription")
         .query(&["force"]);
-    let analyze = post(analyze, "What the subscription's filters would make of its backlog")
-        .body("the message id to begin with, or nothing");
-    let properties = get(show_properties, "What is said of the subscription")
-        .put(set_properties, "Say something else of it; filters may read it")
+    let analyze = post(analyze, "Analyze how the filters of a subscription would treat its backlog")
+        .body("the message ID to start from (optional)");
+    let properties = get(show_properties, "Get the properties of a subscription")
+        .put(set_properties, "Replace the properties of a subscription, which filters can read")
         .body("a map of properties");
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/subscription/{subscription}/properties", properties)
-        .route("/{tenant}/{namespace}/{topic}/subscriptions", get(list, "Subscriptions of a topic"))
+        .route("/{tenant}/{namespace}/{topic}/subscriptions", get(list, "List the subscriptions of a topic"))
         .route("/{tenant}/{namespace}/{topic}/subscription/{subscription}", one)
         .route("/{tenant}/{namespace}/{topic}/subscription/{subscription}/analyzeBacklog", analyze)
 }
@@ -37,7 +37,7 @@ struct Subscription {
     subscription: String,
 }
 
-/// What may be said of a new one.
+/// Request body for creating a subscription.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Said {
@@ -58,8 +58,8 @@ async fn list(State(admin): Shared, Named(name): Named) -> Result<Json<Vec<Strin
     Ok(Json(all.into_iter().collect()))
 }
 
-/// Body: the message id that comes first, `"earliest"`, or `"latest"` or nothing for the end of the topic. With an id may stand
-/// `properties`, as Pulsar's clients send them.
+/// Creates a subscription. The body is the ID of its first message, `"earliest"`, or `"latest"`, which is the
+/// default. An ID may be accompanied by `properties`, as Pulsar's clients send them.
 async fn create(
     State(admin): Shared,
     Named(name): Named,
@@ -83,7 +83,7 @@ async fn create(
     on_any(made, |error| matches!(error, BrokerError::AlreadyExists(_)))
 }
 
-/// Where a new subscription begins, and its properties.
+/// Parses the start position and the properties of a new subscription.
 fn read_start(body: &[u8]) -> Result<(SeekTo, BTreeMap<String, String>), Refusal> {
     const EXPECTED: &str =
         "\"earliest\", \"latest\" or {\"ledgerId\": 5, \"entryId\": 3, \"properties\": {…}}";
@@ -124,7 +124,7 @@ async fn show_properties(
     Ok(Json(said))
 }
 
-/// Body: a JSON map, which takes the place of what there is.
+/// Replaces the subscription's properties with the JSON map in the body.
 async fn set_properties(
     State(admin): Shared,
     Named(name): Named,
@@ -132,15 +132,15 @@ async fn set_properties(
     Sent(body): Sent,
 ) -> Result<StatusCode, Refusal> {
     let properties: BTreeMap<String, String> =
-        from_json(&body, "a map of properties, as in {\"region\": \"west\"}")?;
+        from_json(&body, "a map of properties such as {\"region\": \"west\"}")?;
     for topic in topics(&admin, &name, false).await? {
         topic.set_subscription_properties(&path.subscription, properties.clone()).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What the subscription's filters would make of its backlog. The body, if there is one, is where to begin: Pulsar's
-/// `ResetCursorData`.
+/// Reports how the subscription's filters would treat its backlog. The optional body is the start position,
+/// as Pulsar's `ResetCursorData`.
 async fn analyze(
     State(admin): Shared,
     Named(name): Named,
@@ -157,7 +157,7 @@ async fn analyze(
         b"" | b"null" => None,
         body => {
             let From { ledger_id, entry_id } = from_json(body, "{\"ledgerId\": 5, \"entryId\": 3}")?;
-            // -1:-1 is the beginning.
+            // -1:-1 is the earliest position.
             let number = |number: i64| u64::try_from(number).ok();
             number(ledger_id).map(|ledger| Position { ledger, entry: number(entry_id).unwrap_or(0) })
         }
@@ -165,8 +165,8 @@ async fn analyze(
     Ok(Json(admin.broker.topic(&name, false).await?.analyze_backlog(&path.subscription, from).await?))
 }
 
-/// The topic, or each partition of a partitioned one. With `create` it is made if it is not there and the
-/// configuration allows it.
+/// Loads the topic, or each partition of a partitioned topic. With `create`, a missing topic is auto-created
+/// if the configuration allows it.
 pub(super) async fn topics(
     admin: &Admin,
     name: &TopicName,
@@ -183,7 +183,8 @@ pub(super) async fn topics(
     Ok(topics)
 }
 
-/// What was done to each partition is done when one had it still to do, and the others had it done already.
+/// Combines per-partition results. The operation succeeds if it succeeded on at least one partition and
+/// `is_done` accepts every error as "already done".
 pub(super) fn on_any(
     results: Vec<Result<(), BrokerError>>,
     is_done: fn(&BrokerError) -> bool,

@@ -1,4 +1,4 @@
-//! Topics: listing, creating, properties, partitions, statistics, deleting, and where they are served.
+//! Admin routes for topics: listing, creation, properties, partitions, stats, deletion and lookup.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,29 +28,29 @@ use crate::pulsar::check_listener_name;
 /// The name of the only bundle of a namespace.
 const BUNDLE: &str = "0x00000000_0xffffffff";
 
-/// Everything under `/admin/v2/{domain}`.
+/// Returns the routes under `/admin/v2/{domain}`.
 pub(super) fn routes(domain: Domain) -> Api {
     const PROPERTIES: &str = "a map of properties: {\"env\": \"prod\"}";
-    let one = get(partitioned, "As the topic `partitioned`: the partitioned topics of a namespace")
+    let one = get(partitioned, "List the partitioned topics of a namespace (the topic segment must be `partitioned`)")
         .query(&["includeSystemTopic"])
-        .put(create, "Make a topic")
+        .put(create, "Create a non-partitioned topic")
         .body(PROPERTIES)
-        .delete(delete, "Delete a topic")
+        .delete(delete, "Delete a non-partitioned topic")
         .query(&["force"]);
-    let partitions = get(partitions, "How many partitions a topic has")
+    let partitions = get(partitions, "Get the partition count of a topic")
         .query(&["checkAllowAutoCreation"])
-        .put(create_partitioned, "Make a partitioned topic")
+        .put(create_partitioned, "Create a partitioned topic")
         .body("a number, or {\"partitions\": 3, \"properties\": {…}}")
-        .post(update_partitions, "Give it more partitions")
+        .post(update_partitions, "Increase the partition count of a topic")
         .body("a number")
         .delete(delete_partitioned, "Delete a partitioned topic")
         .query(&["force"]);
-    let properties = get(show_properties, "The properties of a topic")
-        .put(update_properties, "Merge properties into them")
+    let properties = get(show_properties, "Get the properties of a topic")
+        .put(update_properties, "Add or update properties of a topic")
         .body(PROPERTIES)
-        .delete(remove_property, "Take one property away")
+        .delete(remove_property, "Remove a property of a topic")
         .query(&["key"]);
-    let topics = get(topics, "Topics that a client with these properties may see")
+    let topics = get(topics, "List the topics visible to a client with the given properties")
         .query(&["properties", "includeSystemTopic", "bundle"])
         .listing();
     Api::new()
@@ -59,7 +59,7 @@ pub(super) fn routes(domain: Domain) -> Api {
         .route("/{tenant}/{namespace}/{topic}/partitions", partitions)
         .route(
             "/{tenant}/{namespace}/{topic}/stats",
-            get(stats, "What a topic, or a partition, tells of itself").query(&[
+            get(stats, "Get the stats of a topic or partition").query(&[
                 "excludePublishers",
                 "excludeConsumers",
                 "getEarliestTimeInBacklog",
@@ -67,11 +67,11 @@ pub(super) fn routes(domain: Domain) -> Api {
         )
         .route(
             "/{tenant}/{namespace}/{topic}/internalStats",
-            get(ledgers::internal_stats, "What it tells of its ledgers and cursors"),
+            get(ledgers::internal_stats, "Get the internal stats (ledgers and cursors) of a topic or partition"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/partitioned-stats",
-            get(partitioned_stats, "What all partitions of a topic tell").query(&[
+            get(partitioned_stats, "Get the stats of a partitioned topic").query(&[
                 "perPartition",
                 "excludePublishers",
                 "excludeConsumers",
@@ -81,7 +81,7 @@ pub(super) fn routes(domain: Domain) -> Api {
         .route("/{tenant}/{namespace}/{topic}/properties", properties)
         .route(
             "/{tenant}/{namespace}/{topic}/unload",
-            put(unload, "Let go of a topic; its clients come back"),
+            put(unload, "Unload a topic; its clients reconnect"),
         )
         .merge(subscriptions::routes())
         .merge(stored::routes())
@@ -94,9 +94,9 @@ pub(super) fn routes(domain: Domain) -> Api {
         .map(|routes| routes.layer(Extension(domain)))
 }
 
-/// Everything under `/lookup/v2`.
+/// Returns the routes under `/lookup/v2`.
 pub(super) fn lookup_routes() -> Api {
-    let lookup = get(lookup, "Where a topic is served").query(&["listenerName"]);
+    let lookup = get(lookup, "Look up the broker that serves a topic").query(&["listenerName"]);
     Api::new().route("/topic/{domain}/{tenant}/{namespace}/{topic}", lookup)
 }
 
@@ -111,7 +111,8 @@ struct ListParams {
     bundle: String,
 }
 
-/// Topics that a client with these properties may see; see [`properties::parse`]. Partitions one by one.
+/// Lists the topics visible to a client with the given properties (see [`properties::parse`]). Partitions are
+/// listed individually.
 async fn topics(
     State(admin): Shared,
     In(domain): In,
@@ -141,8 +142,8 @@ struct PartitionedParams {
     include_system_topic: bool,
 }
 
-/// `…/partitioned`: base names of partitioned topics. One route with the topics', so that a topic of that
-/// name can be created and deleted, too.
+/// Handles `…/partitioned`, which lists the base names of partitioned topics. It shares the topic route, so
+/// that a topic named `partitioned` can still be created and deleted.
 async fn partitioned(
     State(admin): Shared,
     In(domain): In,
@@ -151,7 +152,7 @@ async fn partitioned(
     Params(params): Params<PartitionedParams>,
 ) -> Result<Json<Vec<TopicName>>, Refusal> {
     if topic != "partitioned" {
-        let reason = "a topic itself is not shown; ask for its stats, properties or partitions";
+        let reason = "GET is not supported on a topic itself; request its stats, properties or partitions";
         return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, reason));
     }
     let topics = admin.broker.list(&namespace)?;
@@ -160,14 +161,14 @@ async fn partitioned(
     Ok(Json(names.filter(|name| params.include_system_topic || !name.is_system()).collect()))
 }
 
-/// Body: the properties, as a JSON map; may be empty.
+/// Creates a non-partitioned topic. The optional body is a JSON map of properties.
 async fn create(State(admin): Shared, Named(name): Named, Sent(body): Sent) -> Result<StatusCode, Refusal> {
-    let properties = json_or_default(&body, "a map of properties, as in {\"env\": \"prod\"}")?;
+    let properties = json_or_default(&body, "a map of properties such as {\"env\": \"prod\"}")?;
     admin.broker.create_topic(&name, None, properties).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Body: the number of partitions; or, to say properties too, an object of both.
+/// Creates a partitioned topic. The body is the partition count, or an object with the count and properties.
 async fn create_partitioned(
     State(admin): Shared,
     Named(name): Named,
@@ -221,7 +222,7 @@ struct MetadataParams {
     check_allow_auto_creation: bool,
 }
 
-/// Pulsar's metadata of a partitioned topic; 0 partitions, and nothing else, of one that has none.
+/// Returns Pulsar's partitioned topic metadata. A non-partitioned topic has 0 partitions and no properties.
 async fn partitions(
     State(admin): Shared,
     Named(name): Named,
@@ -253,7 +254,7 @@ async fn delete(
     Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, Refusal> {
     if info(&admin, &name)?.partitions.is_some() {
-        return Err(Refusal::conflict(format!("{name} is a partitioned topic; delete it by …/partitions")));
+        return Err(Refusal::conflict(format!("{name} is a partitioned topic; delete it through …/partitions")));
     }
     delete_written(&admin, &name, params.force).await
 }
@@ -274,14 +275,15 @@ async fn unload(State(admin): Shared, Named(name): Named) -> Result<StatusCode, 
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Whoever has a full disk deletes topics, and is to know why that does not help yet.
+/// Deletes a topic. An operator may try this to free a full disk, so a storage error explains why that cannot
+/// work yet.
 async fn delete_written(admin: &Admin, name: &TopicName, force: bool) -> Result<StatusCode, Refusal> {
     let deleted = admin.broker.delete_topic(name, force).await;
     let is_unwritten = matches!(deleted, Err(BrokerError::Storage(_)));
     deleted.map(|()| StatusCode::NO_CONTENT).map_err(Refusal::from).map_err(|refusal| match is_unwritten {
         true => Refusal {
             reason: format!(
-                "{name} is not deleted, as a deletion is written down before it gives room back; {}",
+                "cannot delete {name}: the deletion must be persisted before it frees disk space; {}",
                 refusal.reason
             ),
             ..refusal
@@ -290,14 +292,15 @@ async fn delete_written(admin: &Admin, name: &TopicName, force: bool) -> Result<
     })
 }
 
-/// The parameters that add or leave out parts of statistics. Pulsar's others only make it compute more, which weir always does.
+/// Parameters that include or exclude parts of the stats. Pulsar's other parameters only enable extra
+/// computation, which weir always performs.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct StatsParams {
     exclude_publishers: bool,
     exclude_consumers: bool,
     get_earliest_time_in_backlog: bool,
-    /// Absent means true.
+    /// Defaults to true.
     per_partition: Option<bool>,
 }
 
@@ -324,13 +327,13 @@ async fn stats(
 ) -> Result<Json<TopicStats>, Refusal> {
     if name.partition().is_none() && info(&admin, &name)?.partitions.is_some() {
         return Err(Refusal::not_found(format!(
-            "{name} is a partitioned topic; ask for its partitioned-stats"
+            "{name} is a partitioned topic; request its partitioned-stats"
         )));
     }
     Ok(Json(params.stats_of(&admin, &name).await?))
 }
 
-/// What the partitions tell, one by one, and the sums of what can be summed.
+/// Returns the stats of each partition and the totals of the additive fields.
 async fn partitioned_stats(
     State(admin): Shared,
     Named(name): Named,
@@ -396,7 +399,8 @@ async fn show_properties(
     Ok(Json(info(&admin, &name.base())?.properties))
 }
 
-/// Body: a JSON map, merged into what there is. In force for listings when this is answered.
+/// Merges the JSON map in the body into the topic's properties. Listings reflect the change before the
+/// response is sent.
 async fn update_properties(
     State(admin): Shared,
     Named(name): Named,
@@ -405,7 +409,7 @@ async fn update_properties(
     if name.domain() == Domain::NonPersistent {
         return Err(Refusal::new(StatusCode::NOT_ACCEPTABLE, "Need to provide a persistent topic name"));
     }
-    let properties = from_json(&body, "a map of properties, as in {\"env\": \"prod\"}")?;
+    let properties = from_json(&body, "a map of properties such as {\"env\": \"prod\"}")?;
     admin.broker.update_properties(&name.base(), properties).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -439,7 +443,7 @@ struct LookupParams {
     listener_name: String,
 }
 
-/// Where the topic is served: here, at the address that clients are told.
+/// Returns the advertised address of this broker, which serves every topic.
 async fn lookup(
     State(admin): Shared,
     Segments(segments): Segments<LookupSegments>,
@@ -466,12 +470,12 @@ async fn lookup(
 }
 
 impl Admin {
-    /// `host:port` of the Pulsar listener, as lookups report it.
+    /// Returns the `host:port` of the Pulsar listener that lookups report.
     pub(super) fn pulsar_address(&self) -> String {
         self.advertised.address(self.local_address())
     }
 
-    /// The address of the Pulsar listener as seen from this machine.
+    /// Returns the address of the Pulsar listener as seen from this machine.
     fn local_address(&self) -> SocketAddr {
         let ip = match self.pulsar.ip() {
             ip if ip.is_unspecified() => std::net::Ipv4Addr::LOCALHOST.into(),
@@ -483,7 +487,7 @@ impl Admin {
 
 pub(super) fn info(admin: &Admin, name: &TopicName) -> Result<TopicInfo, Refusal> {
     admin.broker.info(name).ok_or_else(|| match admin.broker.info(&name.base()) {
-        Some(_) => Refusal::conflict(format!("{name} is one partition of {}: name that", name.base())),
+        Some(_) => Refusal::conflict(format!("{name} is a partition of {}; specify the partitioned topic instead", name.base())),
         None => not_found(name),
     })
 }

@@ -1,4 +1,4 @@
-//! Decisions of filters as they are made: lines of JSON, for as long as both sides live.
+//! Admin route that streams filter decisions as newline-delimited JSON until either side disconnects.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ use super::names::Params;
 use super::quarantine::MessageId;
 use super::why::told;
 
-/// The longest silence. What comes then is a line of spaces: the listener closes what does not move.
+/// Maximum time without output. A line of spaces is then sent, because the listener closes idle connections.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 
-/// More than the listener wants to see move, `listener::LEAST_BYTES`.
+/// Length of a keep-alive line. It exceeds the listener's `listener::MIN_PROGRESS_BYTES`.
 const SPACES: usize = 512;
 
 pub(super) fn routes() -> Api {
-    let trace = get(trace, "What filters decide, as they do: a line of JSON each");
+    let trace = get(trace, "Stream filter decisions as newline-delimited JSON");
     Api::new().route("/filter/trace", trace.query(&["topic", "subscription", "class", "sample"]))
 }
 
@@ -37,13 +37,13 @@ struct Asked {
     topic: Option<TopicName>,
     subscription: Option<String>,
     class: Option<ClassName>,
-    /// One decision of so many.
+    /// Reports one in this many decisions.
     #[serde(default)]
     sample: u64,
 }
 
-/// Newline-delimited JSON: a `decision`, or how many were `lost` because their reader was slow. Begins with a line of
-/// spaces, when what is decided from then on will be told.
+/// Streams newline-delimited JSON. Each line is a `decision`, or the number of decisions `lost` because the
+/// client read too slowly. An initial line of spaces signals that tracing has started.
 async fn trace(State(admin): Shared, Params(asked): Params<Asked>) -> Result<Response, Refusal> {
     let Asked { topic, subscription, class, sample } = asked;
     let trace = admin.broker.trace(Wanted { topic, subscription, class, sample })?;
@@ -64,7 +64,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// The next line for it; `None` at the end.
+    /// Returns the next line, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<String> {
         if !std::mem::replace(&mut self.has_begun, true) {
             return Some(spaces());
@@ -89,7 +89,7 @@ fn spaces() -> String {
 }
 
 fn line(line: &TraceLine) -> String {
-    format!("{}\n", serde_json::to_string(line).expect("a line is texts and numbers"))
+    format!("{}\n", serde_json::to_string(line).expect("a trace line contains only strings and numbers"))
 }
 
 fn in_words(traced: &Traced) -> model::Traced {

@@ -1,7 +1,8 @@
-//! What Pulsar's admin clients ask for and weir does not have: refused in the way that they handle.
+//! Fallback for unsupported Pulsar admin operations, with responses that Pulsar's clients handle.
 //!
-//! A policy that weir has not is one that nobody has set: clients are told so, as Pulsar tells it. Setting one, and every
-//! other call, is not allowed here (405), which they show with the reason; 404 would say that a topic is missing.
+//! An unsupported policy is reported as unset, in the same way as Pulsar reports it. Setting such a policy,
+//! or calling any other unsupported operation, returns 405, for which clients display the reason. A 404 would
+//! suggest that the topic is missing.
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
@@ -9,8 +10,8 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::errors::Refusal;
 
-/// Policies of topics and namespaces, by the last part of their addresses. Source: Pulsar's `PersistentTopics` and
-/// `Namespaces`.
+/// Unsupported topic and namespace policies, by the last segment of their path. Source: Pulsar's
+/// `PersistentTopics` and `Namespaces`.
 const POLICIES: &[&str] = &[
     "antiAffinity",
     "autoSubscriptionCreation",
@@ -46,7 +47,7 @@ const POLICIES: &[&str] = &[
     "subscriptionTypesEnabled",
 ];
 
-/// What Pulsar has under `/admin/v2` and `/admin/v3`. Anything else is no address of Pulsar's either.
+/// Pulsar's resources under `/admin/v2` and `/admin/v3`. Any other path is unknown to Pulsar too.
 const FAMILIES: &[&str] = &[
     "bookies",
     "broker-stats",
@@ -68,7 +69,7 @@ const FAMILIES: &[&str] = &[
     "worker-stats",
 ];
 
-/// Answers calls to addresses that are not served.
+/// Handles requests that match no route.
 pub(super) async fn answer(request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let parts: Vec<&str> = path.split('/').skip(1).collect();
@@ -78,21 +79,21 @@ pub(super) async fn answer(request: Request) -> Response {
         _ => None,
     };
     let policy = policy.filter(|policy| POLICIES.contains(policy));
-    // What holds although nobody has set it is another question.
+    // The effective value of a policy cannot be reported as unset.
     let is_applied = request.uri().query().is_some_and(|query| query.contains("applied=true"));
     match policy {
         Some(_) if *method == Method::GET && !is_applied => StatusCode::NO_CONTENT.into_response(),
         Some(_) if *method == Method::DELETE => StatusCode::NO_CONTENT.into_response(),
-        Some(policy) => not_allowed(&format!("weir has no policy {policy}")),
+        Some(policy) => not_allowed(&format!("weir does not support the {policy} policy")),
         None if matches!(parts[..], ["admin", _, family, ..] if FAMILIES.contains(&family)) => {
-            not_allowed(&format!("weir does not serve {method} {path}"))
+            not_allowed(&format!("weir does not support {method} {path}"))
         }
-        None => Refusal::not_found(format!("there is nothing at {path}")).into_response(),
+        None => Refusal::not_found(format!("unknown path {path}")).into_response(),
     }
 }
 
 fn not_allowed(what: &str) -> Response {
-    let reason = format!("{what}; what it serves is at /openapi.json");
+    let reason = format!("{what}; see /openapi.json for the supported operations");
     Refusal::new(StatusCode::METHOD_NOT_ALLOWED, reason).into_response()
 }
 
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn clients_are_told_what_they_handle() {
+    async fn unsupported_operations_return_statuses_that_clients_handle() {
         for (method, path, status) in [
             ("GET", "/admin/v2/namespaces/a/b/publishRate", 204),
             ("GET", "/admin/v2/persistent/a/b/c/publishRate?applied=false", 204),

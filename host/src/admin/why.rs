@@ -1,4 +1,4 @@
-//! Why a message was not delivered.
+//! Delivery diagnosis: the admin route that explains why a message was not delivered.
 
 use axum::Json;
 use axum::extract::State;
@@ -14,7 +14,7 @@ use super::{Admin, Shared};
 use crate::rocketmq::{Diagnosis, is_message_id as is_rocketmq_id};
 
 pub(super) fn routes() -> Api {
-    let why = get(why, "Where a message is, as a subscription sees it, and what filters decided about it");
+    let why = get(why, "Get the delivery state of a message on a subscription, and the filter decisions about it");
     Api::new().route("/message/why", why.query(&["topic", "subscription", "message", "again"]))
 }
 
@@ -23,9 +23,9 @@ pub(super) fn routes() -> Api {
 struct Asked {
     topic: TopicName,
     subscription: String,
-    /// A Pulsar message id, or a RocketMQ one: then `subscription` is a group.
+    /// A Pulsar or RocketMQ message ID. With a RocketMQ ID, `subscription` is a consumer group.
     message: String,
-    /// Whether its filters are to judge it once more, for nobody.
+    /// Whether to re-evaluate the message as a dry run.
     #[serde(default)]
     again: bool,
 }
@@ -67,8 +67,8 @@ async fn why_rocketmq(
 ) -> Result<WhyMessage, Refusal> {
     let Some(service) = &admin.rocketmq else {
         return Err(Refusal::not_found(format!(
-            "{id} is a RocketMQ message id, and this server stores no RocketMQ messages; `weir filter trace` shows \
-             the verdicts of a gateway"
+            "{id} is a RocketMQ message ID, but this server stores no RocketMQ messages; use `weir \
+                 filter trace` to see the verdicts of a gateway"
         )));
     };
     // A RocketMQ topic has no namespace, so its name arrives with the default one.
@@ -89,7 +89,7 @@ async fn why_rocketmq(
     })
 }
 
-/// A decision as clients are told it.
+/// Converts a decision to its API model.
 pub(super) fn told(decision: &Decision) -> model::Decision {
     let filters = decision.said().map(|(filter, said)| {
         let identity = filter.identity.as_deref();
@@ -113,9 +113,9 @@ fn told_again(again: Again) -> JudgedAgain {
         Again::Judged(decision) => (Some(told(&decision)), None),
         Again::Paused(reason) => (None, Some(reason)),
         Again::Unfiltered => {
-            (None, Some("no binding covers the subscription: it gets everything".to_owned()))
+            (None, Some("no binding applies to the subscription, so it receives all messages".to_owned()))
         }
-        Again::Gone => (None, Some("the message is not stored any more".to_owned())),
+        Again::Gone => (None, Some("the message is no longer stored".to_owned())),
     };
     JudgedAgain { decision, reason }
 }

@@ -1,44 +1,45 @@
-//! Arguments that are names and numbers: what cannot be one is wrong usage, and nobody is asked.
+//! Value parsers for names and numbers. An invalid value is a usage error, reported without contacting the
+//! server.
 
 use weir_extension::{ClassName, NamespaceName, TopicName};
 
-/// A class name, as it was given.
+/// Validates a class name.
 ///
 /// # Errors
-/// When it cannot be one.
+/// Fails if the name is invalid.
 pub(super) fn class(text: &str) -> Result<String, String> {
     ClassName::new(text).map(|class| class.to_string())
 }
 
-/// A topic, as it was given: short or whole.
+/// Validates a short or fully qualified topic name and returns it unchanged.
 ///
 /// # Errors
-/// When it cannot be one.
+/// Fails if the name is invalid.
 pub(super) fn topic(text: &str) -> Result<String, String> {
     TopicName::new(text).map(|_whole| text.to_owned()).map_err(|error| error.reason)
 }
 
-/// `tenant/namespace`.
+/// Validates a `tenant/namespace` name.
 ///
 /// # Errors
-/// When it is not.
+/// Fails if the name is invalid.
 pub(super) fn namespace(text: &str) -> Result<String, String> {
     NamespaceName::new(text).map(|_checked| text.to_owned()).map_err(|error| error.reason)
 }
 
-/// A number of things.
+/// Parses a count.
 ///
 /// # Errors
-/// When it is none.
+/// Fails if the text is not a non-negative integer.
 pub(super) fn number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_shown| "expected a whole number, 0 or more".to_owned())
 }
 
-/// A message id as Pulsar writes it: `ledger:entry`, with a partition or not, and a number in a batch. Or as the Python
-/// client prints it: `(ledger,entry,partition,index)`.
+/// Parses a message ID in Pulsar's format, `ledger:entry` with an optional partition and batch index, or in
+/// the Python client's format, `(ledger,entry,partition,index)`.
 ///
 /// # Errors
-/// When it is none.
+/// Fails if the text has neither format.
 pub(super) fn message(text: &str) -> Result<String, String> {
     let printed = text.strip_prefix('(').and_then(|text| text.strip_suffix(')'));
     let text = printed.map_or_else(|| text.to_owned(), |text| text.replace(", ", ",").replace(',', ":"));
@@ -51,11 +52,14 @@ pub(super) fn message(text: &str) -> Result<String, String> {
     if is_id { Ok(text) } else { Err(expected.to_owned()) }
 }
 
-/// As [`message`], or the first and the last chunk of one, as clients print them: that gives the first. Only for asking,
-/// as what is said of the first is said of all; to release or drop it alone would tear the message.
+/// Like [`message`], but also accepts a chunked message ID (`first;last`, as clients print it) and returns
+/// the first chunk.
+///
+/// Use it only for queries, where the first chunk represents the whole message. Releasing or dropping only
+/// that chunk would break up the message.
 ///
 /// # Errors
-/// When it is neither.
+/// Fails if the text is neither kind of ID.
 pub(super) fn message_or_chunks(text: &str) -> Result<String, String> {
     match text.split_once(';') {
         Some((first, last)) => message(last).and(message(first)),
@@ -63,10 +67,10 @@ pub(super) fn message_or_chunks(text: &str) -> Result<String, String> {
     }
 }
 
-/// A number of partitions.
+/// Parses a partition count.
 ///
 /// # Errors
-/// When it is none.
+/// Fails if the text is not a positive integer.
 pub(super) fn partitions(text: &str) -> Result<u32, String> {
     let number = text.parse().ok().filter(|number| *number > 0);
     number.ok_or_else(|| "expected a whole number, 1 or more".to_owned())
@@ -77,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_stays_as_it_is() {
+    fn valid_values_are_accepted() {
         assert_eq!(topic("orders"), Ok("orders".to_owned()));
         for id in ["5:3", "5:3:-1", "5:3:2:0"] {
             assert_eq!(message(id), Ok(id.to_owned()));
@@ -89,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_says_what_was_expected() {
+    fn invalid_values_report_the_expected_format() {
         for (refused, because) in [
             (message("5:3;5:4").err(), "expected ledger:entry"),
             (message_or_chunks("5:3;x").err(), "expected ledger:entry"),

@@ -1,4 +1,5 @@
-//! `weir extension diff`, `promote`, `replay`: a candidate beside the version in force.
+//! `weir extension diff`, `promote` and `replay`: commands that compare a candidate with the active version
+//! or activate it.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -16,47 +17,47 @@ use super::extension::read_config;
 use super::output::{self, Table};
 use super::{Format, Global, arguments, watched};
 
-/// The arguments of `weir extension replay`.
+/// Arguments of `weir extension replay`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  weir extension replay demo.LateFlights --topic flights --from earliest --count 100000\n  weir extension replay demo.LateFlights --topic flights -s late --file plugins/late-flights.wasm --config '{\"minutes\": 30}'"
 )]
 pub(super) struct Replay {
-    /// The class name.
+    /// Class name.
     #[arg(value_parser = arguments::class)]
     class: String,
-    /// The topic whose stored messages are judged: one that is not partitioned, or one partition.
+    /// Topic whose stored messages are evaluated: a non-partitioned topic or a single partition.
     #[arg(long, value_parser = arguments::topic)]
     topic: String,
-    /// With the configuration that the binding of this subscription gives the class.
+    /// Use the class configuration from this subscription's binding.
     #[arg(short = 's', long)]
     subscription: Option<String>,
-    /// Where to begin: earliest, a message id (ledger:entry), or a time (2026-11-30T08:00:00Z, or milliseconds
-    /// since 1970).
+    /// Start position: earliest, a message ID (ledger:entry), or a time (2026-11-30T08:00:00Z, or
+    /// milliseconds since 1970).
     #[arg(long, default_value = "earliest", value_name = "earliest|MESSAGE-ID|TIME")]
     from: String,
-    /// The most messages that are judged.
+    /// Maximum number of messages to evaluate.
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = arguments::number)]
     count: u64,
-    /// Judge by the candidate of the class, as without --file.
+    /// Evaluate with the registered candidate of the class (the default without --file).
     #[arg(long, conflicts_with = "file")]
     candidate: bool,
-    /// Judge by this component instead of the candidate. It is not kept.
+    /// Evaluate with this component instead of the candidate. It is not stored.
     #[arg(long, value_name = "ARTIFACT")]
     file: Option<PathBuf>,
-    /// Its configuration: JSON, or a file that holds it.
+    /// Configuration for --file: inline JSON or the path of a JSON file.
     #[arg(long, value_name = "FILE|JSON", requires = "file")]
     config: Option<String>,
 }
 
-/// What a list of extensions says of the candidate of one.
+/// Returns the note about an extension's candidate that the extension list prints.
 pub(super) fn in_a_list(extension: &Extension) -> Option<String> {
     let candidate = extension.other.get("candidate")?;
     let text = |member: &str| candidate.get(member).and_then(Value::as_str).unwrap_or("?");
     let (class, version, state) = (&extension.class, text("version"), text("state"));
     candidate
         .is_object()
-        .then(|| format!("{class}: candidate {version} is {state} beside it (weir extension diff {class})"))
+        .then(|| format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})"))
 }
 
 /// Registers a component as the candidate of its class.
@@ -71,12 +72,12 @@ pub(super) async fn register(
         return output::json(&registered);
     }
     let what = match (registered.unchanged, registered.replaced) {
-        (true, _) => "judges already: nothing has changed",
-        (false, true) => "judges beside the version in force, in place of the candidate before",
-        (false, false) => "judges beside the version in force",
+        (true, _) => "is already running in shadow mode; nothing changed",
+        (false, true) => "is running in shadow mode and replaces the previous candidate",
+        (false, false) => "is running in shadow mode",
     };
     output::line(&format!("the candidate of {class} {what} (sha256 {})", registered.sha256));
-    output::line(&format!("how they compare: weir extension diff {class}"));
+    output::line(&format!("compare it with the active version: weir extension diff {class}"));
     Ok(())
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn promote(global: &Global, class: &str, force: bool) -> anyhow
     }
     let Registered { sha256, unchanged, .. } = registered;
     let what = if unchanged { "configuration" } else { "version" };
-    output::line(&format!("the candidate's {what} of {class} is in force (sha256 {sha256})"));
+    output::line(&format!("the candidate's {what} of {class} is now active (sha256 {sha256})"));
     Ok(())
 }
 
@@ -97,9 +98,9 @@ pub(super) async fn diff(global: &Global, class: &str) -> anyhow::Result<()> {
         return output::json(&diff);
     }
     print(&diff);
-    output::paragraph(&format!("{}, compared since {}", diff.state, output::moment(diff.since)));
+    output::paragraph(&format!("state: {}; compared since {}", diff.state, output::moment(diff.since)));
     if !diff.last.is_empty() {
-        output::paragraph("the last differences:");
+        output::paragraph("most recent differences:");
         diff.last.iter().for_each(print_difference);
     }
     Ok(())
@@ -131,7 +132,7 @@ impl Replay {
             }
             if let Some(error) = line.error {
                 progress.finish_and_clear();
-                bail!("the replay broke off: {error}");
+                bail!("the replay failed: {error}");
             }
             if global.output == Format::Json {
                 progress.suspend(|| output::json_line(&line))?;
@@ -147,17 +148,18 @@ impl Replay {
                     print(&diff);
                     let unreadable = line.unreadable.unwrap_or(0);
                     let ended = line.ended.unwrap_or_default();
-                    output::paragraph(&format!("ended: {ended}; {unreadable} messages could not be opened"));
+                    output::paragraph(&format!("ended: {ended}; {unreadable} messages could not be decoded"));
                 }
                 return Ok(());
             }
         }
         progress.finish_and_clear();
-        bail!("the replay broke off: weir ended it")
+        bail!("the replay was interrupted by the server")
     }
 }
 
-/// A time as people write it, in milliseconds; everything else as it is: the server says what it takes.
+/// Converts an RFC 3339 time to milliseconds since the Unix epoch. Other values pass through for the server
+/// to validate.
 fn moment_or_place(from: &str) -> String {
     match humantime::parse_rfc3339_weak(from) {
         Ok(time) => time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().to_string(),
@@ -165,38 +167,38 @@ fn moment_or_place(from: &str) -> String {
     }
 }
 
-/// A line for each thing that two versions are compared in.
+/// Prints the comparison of the two versions, one row for each measure.
 fn print(diff: &Diff) {
     let Diff { in_force, candidate, in_force_cost, candidate_cost, .. } = diff;
-    let mut table = Table::new(&[&diff.class, "in force", "candidate"]);
+    let mut table = Table::new(&[&diff.class, "active", "candidate"]);
     let versions = |of: fn(&Contender) -> &str| [of(in_force).to_owned(), of(candidate).to_owned()];
     let costs = |of: fn(&Cost) -> u64| [of(in_force_cost).to_string(), of(candidate_cost).to_string()];
     for (name, [one, other]) in [
         ("version", versions(|version| &version.version)),
         ("sha256", versions(|version| &version.sha256)),
-        ("ns a message, mean", costs(|cost| cost.mean_ns)),
-        ("ns a message, p99", costs(|cost| cost.p99_ns)),
+        ("ns per message, mean", costs(|cost| cost.mean_ns)),
+        ("ns per message, p99", costs(|cost| cost.p99_ns)),
     ] {
         table.row([name.to_owned(), one, other]);
     }
     table.print();
     output::line("");
     let mut table = Table::new(&["messages", ""]);
-    table.row(["judged by both".to_owned(), diff.messages.to_string()]);
+    table.row(["evaluated by both".to_owned(), diff.messages.to_string()]);
     table.row(["agreed".to_owned(), diff.agreements.to_string()]);
     for differing in &diff.differences {
         table.row([arrow(&differing.in_force, &differing.candidate), differing.messages.to_string()]);
     }
     table.row(["skipped".to_owned(), diff.skipped.to_string()]);
-    table.row(["not reached".to_owned(), diff.unreached.to_string()]);
+    table.row(["not evaluated".to_owned(), diff.unreached.to_string()]);
     table.print();
     for failure in &diff.failures {
         let (kind, messages, reason) = (&failure.kind, failure.messages, &failure.last_reason);
-        output::paragraph(&format!("the candidate broke on {messages} ({kind}), the last time: {reason}"));
+        output::paragraph(&format!("the candidate failed on {messages} messages ({kind}); last error: {reason}"));
     }
 }
 
-/// One line.
+/// Prints a verdict difference on one line.
 fn print_difference(difference: &Difference) {
     let Difference { topic, subscription, id, in_force, candidate, reason, .. } = difference;
     let subscription = subscription.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
@@ -212,7 +214,7 @@ fn progress(count: u64) -> ProgressBar {
     if !watched() {
         return ProgressBar::hidden();
     }
-    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} messages at most, {per_sec}");
+    let style = ProgressStyle::with_template("{bar:30} {pos} of up to {len} messages, {per_sec}");
     ProgressBar::new(count).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
@@ -221,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_sent_in_milliseconds_and_everything_else_as_it_is() {
+    fn start_time_is_converted_to_milliseconds() {
         assert_eq!(moment_or_place("1970-01-01T00:00:01.5Z"), "1500");
         assert_eq!(moment_or_place("2026-11-30 08:00:00"), "1796025600000");
         for place in ["earliest", "7:9:-1:0", "1764489600000", "yesterday"] {

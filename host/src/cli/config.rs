@@ -1,4 +1,4 @@
-//! `weir config`: is a file right, and what would be used.
+//! `weir config`: validates a configuration file or prints the effective configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -13,49 +13,50 @@ use crate::token::Token;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
-    /// Say all that is wrong with a configuration file, and where.
+    /// Report every error in a configuration file, with its location.
     ///
-    /// Classes and their configurations are checked against the extensions that a start would find: those that
-    /// are registered in the data folder, and those in the plug-in folder. They are opened for that as a start
-    /// opens them, native libraries too, in a folder of their own: both folders are only read, and weir may be
-    /// running on them.
+    /// Classes and their configurations are checked against the extensions that the server would find at
+    /// startup: those registered in the data directory and those in the plugin directory. They are loaded as
+    /// at startup, including native libraries, but in a temporary directory. Both directories are only read,
+    /// so a server can be running on them.
     #[command(
         after_help = "Example:\n  weir config check conf/host.toml --set storage.data=data --set plugins.folder=plugins"
     )]
     Check {
-        /// The file.
+        /// Configuration file to check.
         file: PathBuf,
-        /// Set one key over what the file says, as with `weir serve`. May be given several times.
+        /// Override a key of the file, as with `weir serve`. Can be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         set: Vec<String>,
-        /// Look at the file alone; extensions, the token file and the credentials file are not opened.
+        /// Check only the file, without opening extensions, the token file or the credentials file.
         #[arg(long)]
         file_only: bool,
     },
-    /// Print the configuration that `serve` would use, every key with its value.
+    /// Print the effective configuration that `serve` would use, with every key.
     #[command(
         after_help = "Example:\n  weir config print --config conf/host.toml --set limits.connections=50"
     )]
     Print(Chosen),
 }
 
-/// Where the configuration comes from; the environment comes in between.
+/// Configuration sources. Environment variables override the file, and `--set` overrides both.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Chosen {
-    /// The configuration file; conf/host.toml in the sources shows every key [env: WEIR_CONFIG]
+    /// Configuration file; conf/host.toml in the source tree documents every key [env: WEIR_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Set one key, over what file and environment say. May be given several times.
+    /// Override a key of the file and the environment. Can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
 }
 
 impl Chosen {
-    /// Merges file, environment, `settings` and `--set`, the last one first; and where each key was set.
+    /// Merges the file, the environment, `settings` and `--set`, in increasing order of precedence. Also
+    /// returns where each key was set.
     pub(super) fn load(&self, settings: Vec<String>) -> anyhow::Result<(config::Config, Places)> {
         let sources = Sources {
             file: self.config.clone().or_else(|| variable("WEIR_CONFIG").map(PathBuf::from)),
-            // A name that is not text is not one of weir's.
+            // A name that is not UTF-8 cannot be one of weir's variables.
             environment: std::env::vars_os()
                 .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
                 .collect(),
@@ -108,10 +109,10 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
         wrong.extend(named.map(|(key, reason)| places.wrong(key, reason)));
     }
     if !wrong.is_empty() {
-        // Programs get what is wrong and nothing else.
+        // JSON output contains only the errors.
         if format == Format::Table {
             if lost && !file_only {
-                output::note("extensions were not looked at: where they lie is not known");
+                output::note("extensions were not checked because the settings that locate them are invalid");
             }
             let unopened = rehearsed.iter().filter(|rehearsed| rehearsed.classes.is_none());
             unopened
@@ -124,14 +125,14 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
     match format {
         Format::Json => output::json(&as_json(&shown, rehearsed.as_ref())),
         Format::Table => {
-            output::line(&format!("{shown} is right"));
+            output::line(&format!("{shown} is valid"));
             print(rehearsed.as_ref());
             Ok(())
         }
     }
 }
 
-/// Whether nothing is known of the extensions if this key is wrong.
+/// Returns whether an error in this key makes it impossible to locate the extensions.
 fn says_where_extensions_lie(key: &str) -> bool {
     let of_storage =
         is_at_or_below(key, "storage") && !["storage.max-entries-per-ledger", "storage.sync"].contains(&key);
@@ -155,7 +156,7 @@ fn as_json(file: &str, rehearsed: Option<&Rehearsed>) -> serde_json::Value {
     }
 }
 
-/// What "right" stands on, and what it does not.
+/// Prints what was checked and what was not.
 fn print(rehearsed: Option<&Rehearsed>) {
     let Some(rehearsed) = rehearsed else {
         output::line("not checked: classes, and the configurations of extensions and bindings (--file-only)");
@@ -166,10 +167,10 @@ fn print(rehearsed: Option<&Rehearsed>) {
     }
     if let Some(classes) = rehearsed.classes {
         let classes = output::counted(classes as u64, "class", "classes");
-        output::line(&format!("{classes} would be there after a start"));
+        output::line(&format!("{classes} would be available after startup"));
     }
     for file in &rehearsed.refused {
-        output::line(&format!("would not be in force: {}: {}", file.path.display(), file.reason));
+        output::line(&format!("would not be active: {}: {}", file.path.display(), file.reason));
     }
     for not in rehearsed.not_looked_at.iter().chain(&rehearsed.named.unknown) {
         output::line(&format!("not checked: {not}"));
@@ -183,12 +184,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_told_also_if_extensions_cannot_be_looked_at() {
+    fn errors_are_reported_even_if_extensions_cannot_be_inspected() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("host.toml");
         fs::write(&file, "[limits]\nconnections = 0\n").unwrap();
         fs::create_dir_all(home.path().join("data/extensions")).unwrap();
-        fs::write(home.path().join("data/extensions/registrations"), "no folder").unwrap();
+        fs::write(home.path().join("data/extensions/registrations"), "not a directory").unwrap();
         let data = format!("storage.data={}", home.path().join("data").display());
         let error = check(&file, vec![data], false, Format::Json).unwrap_err();
         let Some(ConfigError::Wrong(wrong)) = error.downcast_ref() else { panic!("{error:#}") };
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_secrets_are_read_as_a_start_reads_them() {
+    fn secret_files_are_validated_as_at_startup() {
         let home = tempfile::tempdir().unwrap();
         let (file, secrets) = (home.path().join("host.toml"), home.path().join("secrets"));
         fs::write(&secrets, "AWS_ACCESS_KEY_ID=id\nsecret\n").unwrap();
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn where_extensions_lie_is_not_known_if_what_says_so_is_wrong() {
+    fn storage_and_plugin_keys_locate_extensions() {
         for key in ["storage", "storage.data", "storage.dta", "plugins", "plugins.folder"] {
             assert!(says_where_extensions_lie(key), "{key}");
         }

@@ -1,4 +1,4 @@
-//! `weir consume`.
+//! `weir consume`: receives and prints messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use weir_extension::TopicName;
 
 use super::{Format, Global, arguments, output, pairs};
 
-/// So many messages are acknowledged together, if they are there.
+/// Maximum number of available messages that are acknowledged together.
 const TOGETHER: u64 = 256;
 
 #[derive(Debug, Args)]
@@ -25,19 +25,19 @@ const TOGETHER: u64 = 256;
 pub(super) struct Consume {
     #[command(flatten)]
     topics: Topics,
-    /// The subscription: it remembers what was acknowledged.
+    /// Subscription name. The subscription records which messages were acknowledged.
     #[arg(short = 's', long)]
     subscription: String,
-    /// Stop after so many messages; without this, go on until interrupted.
+    /// Stop after N messages instead of running until interrupted.
     #[arg(short = 'n', long = "number", value_name = "N", value_parser = arguments::number, allow_negative_numbers = true)]
     number: Option<u64>,
-    /// What this client says of itself; with --pattern, given to the lister in force.
+    /// Client property. With --pattern it is passed to the active lister.
     #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
     properties: Vec<(String, String)>,
-    /// Begin a new subscription with the first message there is, not with the next.
+    /// Start a new subscription at the earliest message instead of the latest.
     #[arg(long)]
     from_start: bool,
-    /// Share the subscription with other consumers.
+    /// Use a Shared subscription instead of an Exclusive one.
     #[arg(long)]
     shared: bool,
 }
@@ -45,26 +45,28 @@ pub(super) struct Consume {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Topics {
-    /// The topics: names, or persistent://tenant/namespace/name.
+    /// Topics to consume, as short names or persistent://tenant/namespace/name.
     #[arg(value_name = "TOPIC", value_parser = arguments::topic)]
     topics: Vec<String>,
-    /// All topics whose whole name matches, those that come later among them: tenant/namespace/REGEX. Several may be
-    /// given, of several namespaces too.
+    /// Consume all topics whose full name matches tenant/namespace/REGEX, including topics created later. Can
+    /// be repeated, also for different namespaces.
     #[arg(long = "pattern", value_name = "REGEX")]
     patterns: Vec<String>,
 }
 
-/// After so long without a message whoever waits is told if a filter is why; then it is looked at every half minute.
+/// Time without messages before the first check of whether a filter has paused delivery. Later checks run
+/// every 30 seconds.
 const SILENCE: Duration = Duration::from_secs(3);
 const LONGER_SILENCE: Duration = Duration::from_secs(30);
 
-/// Of so many topics.
+/// Maximum number of topics checked for paused delivery.
 const MAX_ASKED: usize = 16;
 
-/// How often topics are looked for where the server does not tell of them: somebody waits.
+/// Topic discovery period for servers without topic list watchers. It is short because the command is
+/// interactive.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
-/// What is consumed: some topics, or all that match, those that come later among them.
+/// A consumer of either a fixed list of topics or topic patterns.
 enum Consuming {
     Topics(Consumer),
     Pattern(Box<PatternConsumer>),
@@ -129,7 +131,8 @@ impl Consume {
             0 => TopicsMode::Persistent,
             all if all == patterns.len() => TopicsMode::NonPersistent,
             _ => anyhow::bail!(
-                "some patterns begin with non-persistent:// and some do not; expected one kind: run a command for each"
+                "cannot mix non-persistent:// patterns with persistent ones; run a separate command \
+                     for each kind"
             ),
         };
         let properties = self.properties.clone();
@@ -139,8 +142,8 @@ impl Consume {
         let consumer = client.subscribe_patterns(patterns, &self.subscription, options).await?;
         if consumer.consumer().topics().len() == 0 {
             output::note(
-                "no topic matches yet, or none may be seen with these properties (weir topic list shows \
-                 those that may); waiting for one",
+                "no topic matches yet, or none is visible with these properties (see weir topic \
+                     list); waiting for a matching topic",
             );
         }
         Ok(Consuming::Pattern(Box::new(consumer)))
@@ -157,7 +160,7 @@ impl Consume {
                 message = consumer.receive() => message?,
                 () = tokio::time::sleep(patience), if !is_told => {
                     let said = self.say_why_nothing_comes(global, consumer.topics());
-                    // Messages wait meanwhile.
+                    // Limit the check, because no messages are received while it runs.
                     is_told = tokio::time::timeout(SILENCE, said).await.unwrap_or(false);
                     patience = LONGER_SILENCE;
                     continue;
@@ -167,7 +170,8 @@ impl Consume {
                     break;
                 }
             };
-            // What has come meanwhile goes along: an acknowledgement waits for the server's disk.
+            // Batch the messages that are already available: each acknowledgement waits for a disk write on
+            // the server.
             let mut messages = vec![message];
             let most = left.min(TOGETHER);
             while (messages.len() as u64) < most
@@ -184,7 +188,8 @@ impl Consume {
         Ok(consumer.close().await?)
     }
 
-    /// Names what delivery waits for, if it does and weir's admin address can be asked; gives back whether it has.
+    /// Prints the reason if delivery is paused and the admin API is reachable. Returns whether it printed
+    /// one.
     async fn say_why_nothing_comes(&self, global: &Global, topics: Vec<TopicName>) -> bool {
         let Ok(admin) = global.admin() else { return false };
         for topic in topics {
@@ -199,19 +204,20 @@ impl Consume {
     }
 }
 
-/// Says once of each topic that it cannot be consumed; the others are, and it is tried again.
+/// Returns a listener that reports once for each topic that subscribing failed. Other topics are still
+/// consumed, and the failed one is retried.
 fn failures_are_told() -> TopicListener {
     let told = Mutex::new(BTreeSet::new());
     Arc::new(move |event| match event {
         TopicEvent::Failed(topic, error) if told.lock().insert(topic.clone()) => {
-            output::note(&format!("{topic} is not consumed yet: {error}"));
+            output::note(&format!("cannot consume {topic} yet: {error}"));
         }
         TopicEvent::Gained(topic) => drop(told.lock().remove(topic)),
         _ => {}
     })
 }
 
-/// One line a message: its payload, or all of it as JSON.
+/// Prints a message on one line: its payload, or the whole message as JSON.
 fn print(message: &ReceivedMessage, format: Format) -> anyhow::Result<()> {
     let payload = String::from_utf8_lossy(&message.payload);
     match format {

@@ -1,4 +1,4 @@
-//! `weir extension`.
+//! `weir extension`: commands that manage extensions.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,121 +16,129 @@ use super::{Format, Global, arguments, artifact, candidate, on_runtime};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Extension {
-    /// List every extension: class, form, version, checksum, state; classes that are missing; files that were
-    /// refused.
+    /// List extensions with their class, form, version, checksum and state, plus missing classes and rejected
+    /// files.
     #[command(after_help = "Example:\n  weir extension list -o json")]
     List,
-    /// Show everything that is known of one extension.
+    /// Show the details of an extension.
     #[command(after_help = "Example:\n  weir extension show demo.LateFlights")]
     Show {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// What this RocketMQ group registered for itself.
+        /// Show this RocketMQ group's own registration.
         #[arg(long, value_name = "TOPIC@GROUP")]
         scope: Option<String>,
     },
-    /// Show what an extension has logged: time, level, version, topic and subscription, text. Only the last
-    /// lines are kept.
+    /// Show the log of an extension: time, level, version, topic, subscription and text. Only recent lines
+    /// are retained.
     #[command(
         after_help = "Examples:\n  weir extension logs demo.LateFlights -n 20\n  weir extension logs demo.LateFlights -f -o json"
     )]
     Logs {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// Go on with the lines that it logs from now on.
+        /// Keep printing new lines as they are logged.
         #[arg(short, long)]
         follow: bool,
-        /// How many of the last lines to show first; at most a thousand are kept.
+        /// Number of recent lines to show first. At most 1000 are retained.
         #[arg(short = 'n', long, value_name = "N", default_value_t = 100, value_parser = arguments::number, allow_negative_numbers = true)]
         lines: u64,
     },
-    /// Register a component with the running weir, in place of the version it has.
+    /// Register a component with the running server, replacing the active version of its class.
     #[command(
         after_help = "Example:\n  weir extension register plugins/late-flights.wasm --config '{\"minutes\": 30}'"
     )]
     Register {
-        /// The component; a pipe too, as in /dev/stdin. Native libraries are taken from the plug-in folder only.
+        /// Component file, or a pipe such as /dev/stdin. Native libraries can only be loaded from the plugin
+        /// directory.
         file: PathBuf,
-        /// The class that it is registered as; by default the one that it declares.
+        /// Class name to register. Defaults to the class that the component declares.
         #[arg(long, value_parser = arguments::class)]
         class: Option<String>,
-        /// Its configuration: JSON, or a file that holds it. Both come into force, or neither does.
+        /// Configuration: inline JSON or the path of a JSON file. It is activated atomically with the
+        /// component.
         #[arg(long, value_name = "FILE|JSON")]
         config: Option<String>,
-        /// Without a trial, and even if these very bytes were taken back, or refuse the configuration of a binding: its messages wait then.
+        /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
+        /// configuration. Delivery pauses for such a binding unless its failure policy is `deliver`.
         #[arg(long)]
         force: bool,
-        /// As a candidate: it judges beside the version in force, and changes nothing.
+        /// Register as a candidate, which runs in shadow mode and does not affect delivery.
         #[arg(long, conflicts_with = "force")]
         shadow: bool,
     },
-    /// Show how the candidate of a class compares with the version in force: agreements, differences, cost.
+    /// Compare the candidate of a class with the active version: agreements, differences and cost.
     #[command(after_help = "Example:\n  weir extension diff demo.LateFlights -o json")]
     Diff {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
     },
-    /// Bring the candidate of a class into force, with the configuration that came with it.
+    /// Activate the candidate of a class, with the configuration it was registered with.
     #[command(after_help = "Example:\n  weir extension promote demo.LateFlights")]
     Promote {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// Even if these very bytes were taken back, or refuse the configuration of a binding; and without a trial.
+        /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
+        /// configuration.
         #[arg(long)]
         force: bool,
     },
-    /// Judge stored messages by the candidate of a class and the version in force: nothing is delivered.
+    /// Evaluate stored messages with both the candidate and the active version of a class, without delivering
+    /// them.
     Replay(Replay),
-    /// Go back to the version before. The one in force is not taken again, unless it is forced.
+    /// Roll back to the previous version. The current version can then be activated again only with --force.
     #[command(after_help = "Example:\n  weir extension rollback demo.LateFlights")]
     Rollback {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// Even if the version before does not take a configuration that a binding brings: its messages wait then, or
-        /// are delivered, as the binding says.
+        /// Roll back even if the previous version rejects a binding's configuration. Delivery pauses for such
+        /// a binding unless its failure policy is `deliver`.
         #[arg(long)]
         force: bool,
     },
-    /// Configure a registered extension: checked against the schema that it declares, in force at once.
+    /// Configure a registered extension. The configuration is validated against its schema and takes effect
+    /// immediately.
     #[command(
         after_help = "Examples:\n  weir extension configure demo.LateFlights '{\"minutes\": 30}'\n  weir extension configure weir.Tag --clear"
     )]
     Configure {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// The configuration: JSON, or a file that holds it.
+        /// Configuration: inline JSON or the path of a JSON file.
         #[arg(value_name = "FILE|JSON", required_unless_present = "clear")]
         config: Option<String>,
-        /// Take the configuration back that was set: it has none then.
+        /// Remove the configuration of the class.
         #[arg(long, conflicts_with = "config")]
         clear: bool,
     },
-    /// Say what an artifact is, without registering it. Loads it here: only inspect what you trust.
+    /// Show an artifact's metadata without registering it. This loads the artifact locally, so inspect only
+    /// files that you trust.
     #[command(after_help = "Example:\n  weir extension inspect plugins/late-flights.wasm")]
     Inspect {
-        /// The artifact: a component or a native library.
+        /// Artifact file: a component or a native library.
         file: PathBuf,
     },
-    /// Remove an extension from the running weir.
+    /// Remove an extension from the running server.
     #[command(after_help = "Example:\n  weir extension remove demo.LateFlights --force")]
     Remove {
-        /// The class name.
+        /// Class name.
         #[arg(value_parser = arguments::class)]
         class: String,
-        /// Even if it is in use: what waits for its verdicts or its listings waits then, unless bindings say
-        /// --on-failure deliver.
+        /// Remove it even if it is in use. Deliveries and listings that depend on it then wait, except for
+        /// bindings with --on-failure deliver.
         #[arg(long)]
         force: bool,
-        /// Only its candidate: what is in force stays.
+        /// Remove only the candidate and keep the active version.
         #[arg(long, conflicts_with = "force")]
         shadow: bool,
-        /// What this RocketMQ group registered for itself. Its consumers send it again as long as they live.
+        /// Remove this RocketMQ group's own registration. Running consumers of the group will register it
+        /// again.
         #[arg(long, value_name = "TOPIC@GROUP", conflicts_with_all = ["force", "shadow"])]
         scope: Option<String>,
     },
@@ -168,40 +176,41 @@ impl Extension {
                         None => admin.remove_extension_config(&class).await?,
                     }
                     let now =
-                        if config.is_some() { "is configured" } else { "has no configuration any more" };
+                        if config.is_some() { "is configured" } else { "is no longer configured" };
                     done(global.output, &format!("{class} {now}"))
                 })
             }
             Self::Remove { class, shadow: true, .. } => on_runtime(async {
                 global.admin()?.remove_candidate(&class).await?;
-                done(global.output, &format!("the candidate of {class} is removed; what is in force stays"))
+                done(global.output, &format!("removed the candidate of {class}; the active version is unchanged"))
             }),
             Self::Remove { class, scope: Some(scope), .. } => on_runtime(async {
                 global.admin()?.remove_from_group(&class, &scope).await?;
-                done(global.output, &format!("{class} of {scope} is removed"))
+                done(global.output, &format!("removed {class} of {scope}"))
             }),
             Self::Remove { class, force, .. } => on_runtime(async {
                 global.admin()?.remove_extension(&class, force).await?;
-                done(global.output, &format!("{class} is removed"))
+                done(global.output, &format!("removed {class}"))
             }),
         }
     }
 }
 
-/// A configuration in JSON, or a file that holds one.
+/// Parses a configuration given as inline JSON or as the path of a JSON file.
 pub(super) fn read_config(given: &str) -> anyhow::Result<Value> {
     if given.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[', '"']) {
-        return from_slice(given.as_bytes()).context("the configuration is not JSON");
+        return from_slice(given.as_bytes()).context("the configuration is not valid JSON");
     }
     match weir_text::read(Path::new(given)) {
-        Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{given} is not JSON")),
+        Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{given} is not valid JSON")),
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            Err(anyhow!("{given} cannot be read: {error}"))
+            Err(anyhow!("cannot read {given}: {error}"))
         }
-        // `5`, `true`: an extension may take anything.
+        // A configuration can be any JSON value, such as `5` or `true`.
         Err(error) => from_slice(given.as_bytes()).map_err(|_no_json| {
             anyhow!(
-                "{given:?} is neither JSON, as in '{{\"minutes\": 30}}', nor a file that can be read: {error}"
+                "{given:?} is neither JSON, such as '{{\"minutes\": 30}}', nor a readable file: \
+                     {error}"
             )
         }),
     }
@@ -238,8 +247,8 @@ async fn list(global: &Global) -> anyhow::Result<()> {
     table.print();
     for model::Extension { class, .. } in extensions.iter().filter(|extension| extension.is_unconfigured()) {
         output::paragraph(&format!(
-            "{class} waits for a configuration: weir extension configure {class} '{{…}}', \
-             or bindings bring one each"
+            "{class} needs a configuration: run weir extension configure {class} '{{…}}', or give \
+                 each binding its own"
         ));
     }
     for extension in &extensions {
@@ -248,24 +257,24 @@ async fn list(global: &Global) -> anyhow::Result<()> {
         }
     }
     for extension in &extensions {
-        // Of a file that is not in force it is told below.
+        // Skip errors about inactive files, which are printed below.
         let of_file = |file: &model::RefusedFile| {
             extension.last_error.as_ref() == Some(&format!("{}: {}", file.path, file.reason))
         };
         if let Some(refusal) = last_refusal(extension).filter(|_| !refused.iter().any(of_file)) {
-            output::paragraph(&format!("{}: last refusal: {refusal}", extension.class));
+            output::paragraph(&format!("{}: last error: {refusal}", extension.class));
         }
     }
     for model::MissingClass { class, reason, .. } in &missing {
         output::paragraph(&format!("not registered: {class}: {reason}"));
     }
     for model::RefusedFile { path, reason, since, .. } in &refused {
-        output::paragraph(&format!("not in force: {path} (since {}): {reason}", output::moment(*since)));
+        output::paragraph(&format!("not active: {path} (since {}): {reason}", output::moment(*since)));
     }
     Ok(())
 }
 
-/// What was refused last, and when.
+/// Returns the last error of an extension, prefixed with its time.
 fn last_refusal(extension: &model::Extension) -> Option<String> {
     let error = extension.last_error.as_ref()?;
     Some(match extension.last_error_at {
@@ -287,7 +296,7 @@ async fn show(global: &Global, class: &str, scope: Option<&str>) -> anyhow::Resu
     let model::Extension { kinds, form, version, state, since, source, crc32, sha256, mut other, .. } =
         extension;
     let config = match (other.remove("config"), other.remove("config-set-by")) {
-        (Some(Value::Null), _) => "none: it is given {}".to_owned(),
+        (Some(Value::Null), _) => "none (defaults to {})".to_owned(),
         (Some(config), Some(Value::String(by))) => format!("{config} (set by {by})"),
         (config, _) => config.map_or_else(|| "-".to_owned(), |config| config.to_string()),
     };
@@ -308,7 +317,7 @@ async fn show(global: &Global, class: &str, scope: Option<&str>) -> anyhow::Resu
         ("reads", or_dash(&reads)),
         ("crc32", or_dash(&crc32)),
         ("sha256", or_dash(&sha256)),
-        ("last refusal", last_refusal.unwrap_or_else(|| "-".into())),
+        ("last error", last_refusal.unwrap_or_else(|| "-".into())),
     ] {
         table.row([name.to_owned(), value]);
     }
@@ -335,7 +344,8 @@ async fn logs(global: &Global, class: &str, follow: bool, n: u64) -> anyhow::Res
     Ok(())
 }
 
-/// A row for a value, or for each that it holds: `counts` as "counts calls", "counts accepted", …
+/// Adds a row for a scalar, or one for each nested value. For example, `counts` becomes "counts calls",
+/// "counts accepted" and so on.
 fn rows_of(name: &str, value: &Value, table: &mut Table) {
     let name = name.replace('-', " ");
     let explained = |value: String| match explanation(&name) {
@@ -347,7 +357,7 @@ fn rows_of(name: &str, value: &Value, table: &mut Table) {
             values.iter().for_each(|(of, value)| rows_of(&format!("{name} {of}"), value, table));
         }
         Value::Array(values) => {
-            // Told by its number, from 1 on.
+            // Array elements are numbered from 1.
             values
                 .iter()
                 .zip(1..)
@@ -362,29 +372,29 @@ fn rows_of(name: &str, value: &Value, table: &mut Table) {
     }
 }
 
-/// What a row says whose name does not.
+/// Returns an explanation for a row whose name is not self-explanatory.
 fn explanation(name: &str) -> Option<&'static str> {
     Some(match name {
-        "code" => "what runs of it",
-        "contract" => "what it was built against",
+        "code" => "the code that is running",
+        "contract" => "plugin API it was built against",
         "size" => "bytes",
-        "deadline micros" => "for one message",
-        "memory limit" => "bytes of one instance, if it is a component",
-        "versions kept" => "to go back to",
-        "counts calls" => "since weir started, as all that is counted",
-        "counts messages" => "judged",
-        "counts broke" => "messages that it broke on, judged alone",
-        "counts passed alone" => "batches that broke it, and none of their messages did",
+        "deadline micros" => "per message",
+        "memory limit" => "bytes per instance, components only",
+        "versions kept" => "previous versions available for rollback",
+        "counts calls" => "since the server started, like all counts",
+        "counts messages" => "evaluated",
+        "counts broke" => "messages that failed when evaluated individually",
+        "counts passed alone" => "failed batches whose messages all passed when retried individually",
         "counts answered" => "listings",
-        "counts last broke" => "the last time that it broke",
-        "counts late calls" => "longer than its deadline, and nothing could cut them",
-        "counts calls away" => "have not come back, and each holds a thread",
-        "counts instances" => "alive: one for each configuration and judging thread",
-        "counts memory" => "bytes that its instances have, if it is a component",
-        "counts compile micros" => "until its code was there, compiled or found",
-        "counts micros" => "all its calls took together",
-        "counts p50 micros" => "half of its batches took no longer",
-        "counts p99 micros" => "99 of 100 batches took no longer",
+        "counts last broke" => "most recent failure",
+        "counts late calls" => "exceeded the deadline and could not be interrupted",
+        "counts calls away" => "hung calls, each blocking a thread",
+        "counts instances" => "live instances, one per configuration and filter worker thread",
+        "counts memory" => "bytes used by all instances, components only",
+        "counts compile micros" => "time to compile or load from the cache",
+        "counts micros" => "total time of all calls",
+        "counts p50 micros" => "median batch duration",
+        "counts p99 micros" => "99th percentile of batch duration",
         _ => return None,
     })
 }
@@ -401,10 +411,10 @@ async fn register(
         return output::json(&registered);
     }
     let what = match (registered.unchanged, registered.replaced) {
-        (true, _) if registered.configured => "was in force already, and is configured now",
-        (true, _) => "was in force already: nothing has changed",
-        (false, true) => "is in force, in place of the version before",
-        (false, false) => "is in force",
+        (true, _) if registered.configured => "was already active; its configuration was updated",
+        (true, _) => "was already active; nothing changed",
+        (false, true) => "is now active and replaces the previous version",
+        (false, false) => "is now active",
     };
     output::line(&format!("{class} {what} (sha256 {})", registered.sha256));
     Ok(())
@@ -416,10 +426,10 @@ async fn roll_back(global: &Global, class: &str, force: bool) -> anyhow::Result<
         return output::json(&rolled_back);
     }
     let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } = rolled_back;
-    let with = if configuration_too { ", with the configuration that it had" } else { "" };
-    output::line(&format!("{class} is back to version {version}{with} (sha256 {sha256})"));
+    let with = if configuration_too { " and its previous configuration" } else { "" };
+    output::line(&format!("rolled back {class} to version {version}{with} (sha256 {sha256})"));
     output::line(&format!(
-        "version {from_version} is not taken again unless it is forced (sha256 {from_sha256})"
+        "version {from_version} can be activated again only with --force (sha256 {from_sha256})"
     ));
     Ok(())
 }
@@ -434,7 +444,7 @@ fn print_inspection(inspection: &Inspection, format: Format) -> anyhow::Result<(
     let reads = match (&inspection.reads, &inspection.reads_note) {
         (Some(reads), _) => or_dash(&reads.join(", ")),
         (None, note) => {
-            format!("what its configuration says; without one: {}", note.as_deref().unwrap_or("nothing"))
+            format!("depends on the configuration; without one: {}", note.as_deref().unwrap_or("nothing"))
         }
     };
     for (name, value) in [
@@ -454,7 +464,7 @@ fn print_inspection(inspection: &Inspection, format: Format) -> anyhow::Result<(
     Ok(())
 }
 
-/// Says that something is done; nothing needs saying to a program.
+/// Prints a confirmation in table format. JSON output has none.
 pub(super) fn done(format: Format, text: &str) -> anyhow::Result<()> {
     if format == Format::Table {
         output::line(text);

@@ -1,7 +1,7 @@
-//! `weir filter`.
+//! `weir filter`: commands that manage bindings and trace filter decisions.
 
 use clap::{Args, Subcommand, ValueEnum};
-use weir_client::admin::model::{Binding, Filter as FilterOf};
+use weir_client::admin::model::{Binding, Filter as FilterSpec};
 use weir_extension::TopicName;
 use weir_text::needs_escape;
 
@@ -12,7 +12,7 @@ use super::{Format, Global, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {
-    /// Put filters between topics and a subscription, in place of those there are.
+    /// Bind filters to topics and a subscription, replacing any existing binding with the same target.
     #[command(
         after_help = "Examples:\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'"
     )]
@@ -20,12 +20,12 @@ pub(super) enum Filter {
     /// List all bindings.
     #[command(after_help = "Example:\n  weir filter list")]
     List,
-    /// Follow what filters decide, as they do: of which topic, subscription and message, by which versions, and why.
+    /// Stream filter decisions as they are made: topic, subscription, message, filter versions and reason.
     #[command(
         after_help = "Examples:\n  weir filter trace --topic orders -s urgent\n  weir filter trace --class demo.LateFlights --sample 1000 -o json"
     )]
     Trace(Trace),
-    /// Take a binding away: everything is delivered then, unless another one covers it too.
+    /// Remove a binding. All messages are then delivered, unless another binding applies.
     #[command(after_help = "Example:\n  weir filter unbind --topic flights --subscription late")]
     Unbind(Which),
 }
@@ -34,7 +34,7 @@ pub(super) enum Filter {
 pub(super) struct Which {
     #[command(flatten)]
     target: Target,
-    /// The subscription; all of the topic's without it.
+    /// Subscription name. If omitted, the binding applies to all subscriptions of the topic.
     #[arg(long, short = 's')]
     subscription: Option<String>,
 }
@@ -42,13 +42,13 @@ pub(super) struct Which {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Target {
-    /// The topic: all of its partitions.
+    /// Topic name. The binding applies to all its partitions.
     #[arg(long, value_parser = arguments::topic)]
     topic: Option<String>,
-    /// All topics whose whole name matches this regular expression: tenant/namespace/topic.
+    /// All topics whose full name (tenant/namespace/topic) matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     pattern: Option<String>,
-    /// A RocketMQ topic, for one of its groups whose consumers have a class filter and send none.
+    /// A RocketMQ topic and a consumer group whose consumers use a class filter but do not upload one.
     #[arg(long, value_name = "TOPIC@GROUP", conflicts_with = "subscription")]
     group: Option<String>,
 }
@@ -57,27 +57,28 @@ struct Target {
 pub(super) struct Bind {
     #[command(flatten)]
     which: Which,
-    /// The filters, by class name, in the order in which they are asked.
+    /// Filter class names, in evaluation order.
     #[arg(required = true, value_name = "CLASS", value_parser = arguments::class)]
     filters: Vec<String>,
-    /// A configuration for this binding alone, in place of that of the class: JSON, or a file that holds it. Of one filter.
+    /// Configuration for this binding, overriding that of the class: inline JSON or the path of a JSON file.
+    /// Requires a single filter.
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
-    /// What becomes of a message that a filter breaks on.
+    /// What to do with a message that a filter fails on.
     #[arg(long, value_enum, default_value_t = Policy::Withhold)]
     on_failure: Policy,
-    /// Replace a binding also by classes that are not registered yet.
+    /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Policy {
-    /// It is delivered as if accepted.
+    /// Deliver the message as if it had been accepted.
     Deliver,
-    /// It is judged again later, with growing pauses.
+    /// Withhold the message and re-evaluate it with backoff.
     Withhold,
-    /// It is acknowledged for good.
+    /// Acknowledge the message permanently without delivering it.
     Discard,
 }
 
@@ -92,7 +93,7 @@ impl Policy {
 }
 
 impl Which {
-    /// As it is sent; a topic by its full name.
+    /// Builds the binding for a request, with the fully qualified topic name.
     fn binding(&self) -> anyhow::Result<Binding> {
         let topic = self.target.topic.as_deref().map(TopicName::new).transpose()?;
         Ok(Binding {
@@ -116,16 +117,16 @@ impl Filter {
                     (None, _) => None,
                     (Some(config), [class]) => {
                         let config = Some(read_config(&config)?);
-                        Some(vec![FilterOf::Configured { class: class.clone(), config }])
+                        Some(vec![FilterSpec::Configured { class: class.clone(), config }])
                     }
                     (Some(_), _) => anyhow::bail!(
-                        "--config is for one filter, and {} are named; bind a chain by PUT /weir/v1/bindings, or in the \
-                         configuration file",
+                        "--config requires a single filter, but {} were given; configure a chain \
+                             with PUT /weir/v1/bindings or in the configuration file",
                         filters.len()
                     ),
                 };
                 let binding = Binding {
-                    filters: own.unwrap_or_else(|| filters.iter().cloned().map(FilterOf::Class).collect()),
+                    filters: own.unwrap_or_else(|| filters.iter().cloned().map(FilterSpec::Class).collect()),
                     on_failure: Some(on_failure.as_str().to_owned()),
                     ..which.binding()?
                 };
@@ -138,32 +139,32 @@ impl Filter {
                     && works(before)
                 {
                     anyhow::bail!(
-                        "{first} is not registered, and would take the place of {}; weir extension list names what is, \
-                         --force binds it all the same",
-                        before.filters.iter().map(FilterOf::class).collect::<Vec<_>>().join(", ")
+                        "{first} is not registered and would replace {}; see weir extension list for \
+                             the registered classes, or use --force to bind it anyway",
+                        before.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
                     );
                 }
                 admin.put_binding(&binding).await?;
                 let of = match &binding.group {
-                    Some(group) => format!("consumers of {group} that subscribe by a class"),
+                    Some(group) => format!("class filter consumers of {group}"),
                     None => in_words(&binding),
                 };
                 for filter in missing {
                     output::note(&not_registered(filter, on_failure, &of));
                 }
-                let text = format!("{of}: messages pass {} first", filters.join(", then "));
+                let text = format!("{of}: filtered by {}", filters.join(", then "));
                 done(global.output, &text)
             }
             Self::Unbind(which) => {
                 let binding = which.binding()?;
                 admin.remove_binding(&binding).await?;
-                done(global.output, &format!("{}: the binding is gone", in_words(&binding)))
+                done(global.output, &format!("{}: binding removed", in_words(&binding)))
             }
         }
     }
 }
 
-/// Whether one takes the place of the other.
+/// Returns whether two bindings have the same target and subscription, so that one replaces the other.
 fn is_of_same(one: &Binding, other: &Binding) -> bool {
     let of = |binding: &Binding| {
         let Binding { topic, pattern, group, subscription, .. } = binding;
@@ -172,18 +173,19 @@ fn is_of_same(one: &Binding, other: &Binding) -> bool {
     of(one) == of(other)
 }
 
-/// What it means that a filter of a binding is not registered.
+/// Returns the warning for a bound filter that is not registered.
 fn not_registered(filter: &str, on_failure: Policy, of: &str) -> String {
     let meanwhile = match on_failure {
-        Policy::Deliver => format!("until it is, {of} gets messages that it has not judged"),
+        Policy::Deliver => format!("until it is, messages are delivered to {of} without being evaluated by it"),
         Policy::Withhold | Policy::Discard => format!("until it is, nothing is delivered to {of}"),
     };
     format!(
-        "{filter} is not registered: {meanwhile} (weir extension register, or a file in the plug-in folder)"
+        "{filter} is not registered: {meanwhile} (use weir extension register, or put its file in \
+             the plugin directory)"
     )
 }
 
-/// Which topics and subscriptions a binding covers.
+/// Describes the topics and subscriptions that a binding applies to.
 pub(super) fn in_words(binding: &Binding) -> String {
     let target = target(binding);
     match &binding.subscription {
@@ -193,10 +195,10 @@ pub(super) fn in_words(binding: &Binding) -> String {
     }
 }
 
-/// What takes a binding away.
+/// Returns the command or instruction that removes a binding.
 pub(super) fn how_to_unbind(binding: &Binding) -> String {
     if binding.origin.as_deref() == Some("file") {
-        return "it stands under [[bindings]] in the configuration file".to_owned();
+        return "remove it from [[bindings]] in the configuration file".to_owned();
     }
     let mut command = String::from("weir filter unbind");
     for (option, value) in [
@@ -206,7 +208,7 @@ pub(super) fn how_to_unbind(binding: &Binding) -> String {
         ("subscription", &binding.subscription),
     ] {
         if let Some(value) = value {
-            // What begins with a dash would be taken for an option.
+            // A value that starts with a dash would be parsed as an option.
             let between = if value.starts_with('-') { '=' } else { ' ' };
             command.push_str(&format!(" --{option}{between}{}", in_quotes(value)));
         }
@@ -214,8 +216,8 @@ pub(super) fn how_to_unbind(binding: &Binding) -> String {
     command
 }
 
-/// One word of a shell's line, whatever it holds. Control characters, which a terminal obeys and a paste loses, are
-/// written as bash, zsh and POSIX 2024 read them: `$'\033'`.
+/// Quotes any text as a single shell word. Control characters, which a terminal interprets and pasting loses,
+/// use the `$'\033'` syntax of bash, zsh and POSIX 2024.
 fn in_quotes(word: &str) -> String {
     if !word.contains(needs_escape) {
         return format!("'{}'", word.replace('\'', r"'\''"));
@@ -224,7 +226,7 @@ fn in_quotes(word: &str) -> String {
     for c in word.chars() {
         match c {
             '\'' | '\\' => quoted.extend(['\\', c]),
-            // Three octal digits each, so that a digit that follows is none of theirs.
+            // Always write three octal digits, so that a following digit is not read as part of the escape.
             c if needs_escape(c) => {
                 c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| quoted.push_str(&format!("\\{byte:03o}")));
             }
@@ -244,11 +246,11 @@ fn target(binding: &Binding) -> String {
     }
 }
 
-/// A filter, and the configuration that the binding brings for it; without one it has that of its class.
-fn with_config(filter: &FilterOf) -> String {
+/// Formats a filter with its binding-specific configuration, if it has one.
+fn with_config(filter: &FilterSpec) -> String {
     match filter {
-        FilterOf::Configured { class, config: Some(config) } => format!("{class} {config}"),
-        FilterOf::Configured { class, config: None } | FilterOf::Class(class) => class.clone(),
+        FilterSpec::Configured { class, config: Some(config) } => format!("{class} {config}"),
+        FilterSpec::Configured { class, config: None } | FilterSpec::Class(class) => class.clone(),
     }
 }
 
@@ -276,7 +278,7 @@ fn print(bindings: &[Binding], format: Format) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// What a shell makes of the words of a line.
+    /// Returns the words that bash splits a line into.
     fn words(line: &str) -> String {
         let printf = format!("printf '<%s>' {line}");
         let output = std::process::Command::new("bash").args(["-c", &printf]).output().unwrap();
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_that_unbinds_is_one_whatever_the_binding_is_called() {
+    fn unbind_command_quotes_any_subscription_name() {
         for subscription in [
             "late",
             "it's $HOME; `id` \"x\" \\ *",

@@ -1,4 +1,4 @@
-//! The log on standard error. An event is one line in either format, whatever its fields hold.
+//! Logging to standard error. In both formats each event is exactly one line, regardless of its field values.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -12,10 +12,10 @@ use weir_text::{escape, escape_json};
 
 use crate::config::{Log, LogFormat, log_filter};
 
-/// Installs the process's log.
+/// Installs the global `tracing` subscriber.
 ///
 /// # Errors
-/// When `log.filter` is invalid.
+/// Fails if `log.filter` is invalid.
 pub(super) fn init(log: &Log) -> anyhow::Result<()> {
     let filter = log_filter(&log.filter).map_err(|reason| anyhow!("log.filter {reason}"))?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(super::watched());
@@ -55,7 +55,7 @@ impl Visit for Words {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let value = format!("{value:?}");
         let name = field.name();
-        // Without quotes, such a value would read as further fields.
+        // Without quotes, such a value would look like additional fields.
         let needs_quotes = value.contains('=') || value.matches('"').count() % 2 == 1;
         if needs_quotes || name == "message" || name.starts_with("log.") {
             self.record_str(field, &value);
@@ -65,7 +65,7 @@ impl Visit for Words {
     }
 }
 
-/// Standard error for JSON lines. The subscriber writes each event with one call.
+/// Writes escaped JSON lines to standard error. The subscriber writes each event in a single call.
 struct JsonWriter;
 
 impl Write for JsonWriter {
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_field_forges_a_line_or_another_field() {
+    fn field_values_cannot_forge_lines_or_fields() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().without_time().with_ansi(false).with_target(false);
         let subscriber = subscriber.fmt_fields(TextFields).with_writer(Arc::new(file.reopen().unwrap()));

@@ -1,4 +1,4 @@
-//! `weir message`.
+//! `weir message`: delivery diagnosis for a single message.
 
 use clap::Subcommand;
 use weir_client::admin::model::{Decision, WhyMessage};
@@ -9,22 +9,23 @@ use super::{Format, Global, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Message {
-    /// Say why a subscription did not get a message: where it is, which filters judged it, and what they said.
+    /// Explain why a subscription did not receive a message: its state, the filters that evaluated it, and
+    /// their verdicts.
     #[command(
         after_help = "Examples:\n  weir message why orders 5:3:-1 -s urgent\n  weir message why orders 5:3:-1:7 -s urgent --again"
     )]
     Why {
-        /// The topic.
+        /// Topic name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// The message, as clients print its id: ledger:entry:partition, and its number in a batch. Or a RocketMQ
-        /// message id: then the subscription is a group.
+        /// Message ID as clients print it: ledger:entry:partition, with an optional batch index. With a
+        /// RocketMQ message ID, the subscription is a consumer group.
         #[arg(value_name = "MESSAGE-ID", value_parser = message_id)]
         message: String,
-        /// The subscription.
+        /// Subscription name.
         #[arg(long, short = 's')]
         subscription: String,
-        /// Have its filters judge it once more, as they are now: nothing is delivered.
+        /// Re-evaluate the message with the current filters, without delivering it.
         #[arg(long)]
         again: bool,
     },
@@ -58,41 +59,42 @@ fn print(why: &WhyMessage) {
     output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
     if id.split(':').count() == 4 && !why.filters.is_empty() {
         output::line(
-            "its last number counts in the batch as it was published; a consumer counts in what it got",
+            "the batch index refers to the batch as published; a consumer's index refers to the \
+                 filtered batch that it received",
         );
     }
     if !stored {
-        output::line("it is not stored any more: all subscriptions were through with it");
+        output::line("the message is no longer stored: all subscriptions had acknowledged it");
     }
     let now = again.as_ref().and_then(|again| again.decision.as_ref());
     if now.is_some() || !decisions.is_empty() {
         output::line("");
-        let mut table = Table::new(&["judged", "outcome", "filter", "version", "said", "reason"]);
-        now.into_iter().for_each(|decision| add(&mut table, "now, for nobody", decision));
+        let mut table = Table::new(&["evaluated", "outcome", "filter", "version", "verdict", "reason"]);
+        now.into_iter().for_each(|decision| add(&mut table, "now (dry run)", decision));
         decisions.iter().for_each(|decision| add(&mut table, &output::moment(decision.at), decision));
         table.print();
     }
     if let Some(reason) = again.as_ref().and_then(|again| again.reason.as_ref()) {
-        output::line(&format!("it cannot be judged now: {reason}"));
+        output::line(&format!("cannot re-evaluate the message: {reason}"));
     }
     if decisions.is_empty() && !why.filters.is_empty() {
         output::line(&unknown(why));
     }
 }
 
-/// What to do where nothing is remembered of a message that filters may have judged.
+/// Returns the hint printed when no decision is recorded for a message that filters may have evaluated.
 fn unknown(why: &WhyMessage) -> String {
     let since = match why.remembered_since {
         Some(since) => {
-            format!("decisions about this subscription are remembered since {}", output::moment(since))
+            format!("the decision log of this subscription goes back to {}", output::moment(since))
         }
-        None => "nor of any other one of this subscription".to_owned(),
+        None => "the decision log of this subscription is empty".to_owned(),
     };
-    let again = if why.again.is_none() { "; --again has the filters judge it now" } else { "" };
-    format!("nothing is remembered of a decision about it: {since}{again}")
+    let again = if why.again.is_none() { "; use --again to evaluate it now" } else { "" };
+    format!("no decision is recorded for this message: {since}{again}")
 }
 
-/// A row for each filter; what they share is said once.
+/// Adds a row for each filter of a decision. Shared columns appear only in the first row.
 fn add(table: &mut Table, when: &str, decision: &Decision) {
     let Decision { outcome, filters, reason, .. } = decision;
     for (nth, filter) in filters.iter().enumerate() {

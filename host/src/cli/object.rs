@@ -1,4 +1,4 @@
-//! `weir object`: what an offloaded ledger is, and whether it is whole.
+//! `weir object`: inspects and verifies an offloaded ledger.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use super::{Format, Global, output, watched};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Object {
-    /// Say which ledger an object holds, and verify all of it: every checksum, every count.
+    /// Show which ledger an object contains, and verify all its checksums and counts.
     #[command(after_help = "Example:\n  weir object inspect 42.ledger")]
     Inspect {
-        /// The object, as a file.
+        /// Local copy of the object.
         file: PathBuf,
     },
 }
@@ -32,8 +32,8 @@ impl Object {
 
 fn inspect(path: &Path) -> anyhow::Result<Verified> {
     let shown = path.display();
-    let file = File::open(path).with_context(|| format!("{shown} cannot be read"))?;
-    let bytes = file.metadata().with_context(|| format!("{shown} cannot be read"))?.len();
+    let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
+    let bytes = file.metadata().with_context(|| format!("cannot read {shown}"))?.len();
     let target = if watched() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let bar = ProgressBar::with_draw_target(Some(bytes), target)
         .with_style(ProgressStyle::with_template("{bar:40} {bytes} of {total_bytes}")?);
@@ -57,13 +57,13 @@ fn print(verified: &Verified, format: Format) -> anyhow::Result<()> {
     let mut table = Table::new(&["", &format!("ledger {ledger}")]);
     for (name, value) in [
         ("topic", name.clone()),
-        ("begun", output::moment(*created_at)),
+        ("created", output::moment(*created_at)),
         ("closed", output::moment(*closed_at)),
         ("entries", holds.entries.to_string()),
         ("messages", holds.messages.to_string()),
         ("size", format!("{} bytes", holds.bytes)),
         ("object", format!("{bytes} bytes in {blocks} blocks")),
-        ("verified", "every block is as it was written".to_owned()),
+        ("verified", "all blocks are intact".to_owned()),
     ] {
         table.row([name.to_owned(), value]);
     }

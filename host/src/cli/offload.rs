@@ -1,4 +1,4 @@
-//! `weir topic offload` and `weir topic offload-status`. Texts are Pulsar's.
+//! `weir topic offload` and `weir topic offload-status`. The status messages match Pulsar's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use weir_client::{Admin, OffloadStatus, Plan};
 
 use super::{Format, Global, output, watched};
 
-/// Between two looks at an offload that runs.
+/// Polling interval for a running offload.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 
-/// Has a topic's older data offloaded, so that at most `size` bytes stay.
+/// Offloads a topic's older data so that at most `size` bytes remain on local disk.
 pub(super) async fn by_size(global: &Global, topic: &str, size: u64, wait: bool) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let planned = admin.trigger_offload_by_size(topic, size).await?;
@@ -38,7 +38,7 @@ fn as_json(one: &Planned) -> Value {
     json!({ "topic": one.topic, "offload": offload, "before": before })
 }
 
-/// Tells how a topic's offload stands; with `wait`, once it has ended.
+/// Prints the offload status of a topic. With `wait`, first waits for the offload to finish.
 pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let all = if wait { ended(&admin, topic).await? } else { admin.offload_status(topic).await? };
@@ -57,7 +57,8 @@ pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::
                 let partition = if all.len() > 1 { format!("{}: ", one.topic) } else { String::new() };
                 output::line(&format!("{partition}{}", one.status.tell(&one.topic)));
                 if matches!(one.status, OffloadStatus::Success { .. }) && one.total_bytes == 0 {
-                    output::line("No ledger was moved: they are offloaded already, or still written to");
+                    output::line("No ledger was offloaded: each is either already offloaded or still open for \
+                         writing");
                 }
             }
         }
@@ -66,7 +67,7 @@ pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::
     failure.map_or(Ok(()), |failure| Err(anyhow!(failure)))
 }
 
-/// Looks at an offload until it has ended, with bars if somebody watches.
+/// Polls until the offload finishes, showing progress bars on a terminal.
 async fn ended(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Progress>> {
     let target = if watched() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let mut bars = Bars::new(target);
@@ -81,7 +82,8 @@ async fn ended(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Progress>> {
     }
 }
 
-/// A bar for each topic or partition that is being offloaded; it stays, full, until all have ended.
+/// A progress bar for each topic or partition being offloaded. A finished bar stays visible until all have
+/// finished.
 struct Bars {
     together: MultiProgress,
     each: BTreeMap<String, ProgressBar>,
@@ -99,7 +101,7 @@ impl Bars {
                 None if one.status != OffloadStatus::Running => continue,
                 None => {
                     let bar = self.together.add(ProgressBar::new(one.total_bytes));
-                    let template = "{prefix}{bar:40} {bytes} of {total_bytes}, {eta} to go";
+                    let template = "{prefix}{bar:40} {bytes} of {total_bytes}, {eta} remaining";
                     bar.set_style(ProgressStyle::with_template(template)?);
                     if let Some((_, partition)) = one.topic.rsplit_once("-partition-") {
                         bar.set_prefix(format!("partition {:>3} ", weir_text::escape(partition)));

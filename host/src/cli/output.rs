@@ -1,6 +1,7 @@
-//! What is printed: tables, JSON, errors. Nothing else in weir writes to standard output.
+//! CLI output: tables, JSON and errors. No other module writes to standard output.
 //!
-//! Every function here but [`write()`] escapes its text, so that names and properties cannot forge a line or command the terminal.
+//! Every function except [`write()`] escapes its text, so that names and properties cannot forge a line or
+//! inject terminal control sequences.
 
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
@@ -18,7 +19,8 @@ use weir_text::{escape, escape_json};
 use super::Format;
 use crate::config::ConfigError;
 
-/// Writes to standard output without escaping. A reader that has gone (`weir … | head`) ends the process quietly.
+/// Writes to standard output without escaping. If the reader has closed the pipe (`weir … | head`), the
+/// process exits quietly.
 pub(crate) fn write(text: &str) {
     let mut out = std::io::stdout().lock();
     if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
@@ -36,12 +38,12 @@ pub(super) fn paragraph(text: &str) {
     write(&format!("\n{}\n", escape(text)));
 }
 
-/// Writes a message's payload and a line end: escaped for a terminal, unchanged for a pipe or a file.
+/// Writes a message payload and a newline: escaped on a terminal, unchanged for a pipe or a file.
 pub(super) fn payload(text: &str) {
     if std::io::stdout().is_terminal() { line(text) } else { write(&format!("{text}\n")) }
 }
 
-/// Writes a value as JSON, readable, with a line end.
+/// Writes a value as pretty-printed JSON, followed by a newline.
 pub(super) fn json(value: &impl Serialize) -> anyhow::Result<()> {
     write(&format!("{}\n", escape_json(&serde_json::to_string_pretty(value)?)));
     Ok(())
@@ -53,12 +55,12 @@ pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes what went wrong, and what to do about it, to standard error.
+/// Writes an error and any hint to standard error.
 pub(super) fn error(error: &anyhow::Error, format: Format) {
     let (said, advice) = (in_words(error), advice(error));
     match format {
         Format::Table => {
-            // Only this error has several lines, which it has escaped one by one.
+            // Only this error spans several lines, and it escapes each of them itself.
             let is_list = matches!(error.downcast_ref(), Some(ConfigError::Wrong(_)));
             let said = if is_list { said.as_str().into() } else { escape(&said) };
             let advice = advice.map(|advice| format!("\n{}", escape(&advice))).unwrap_or_default();
@@ -68,10 +70,10 @@ pub(super) fn error(error: &anyhow::Error, format: Format) {
     }
 }
 
-/// Writes what is wrong with the arguments, for a program.
+/// Writes a usage error as JSON and returns exit code 2.
 pub(super) fn wrong_usage(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
-    // What clap says is a paragraph; the others are advice and a line of usage.
+    // Clap's first paragraph is the error. The others are tips and the usage line.
     let mut paragraphs = text.split("\n\n").map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
     let said = paragraphs.next().unwrap_or_default();
     let usage = paragraphs.find_map(|text| text.strip_prefix("Usage: ").map(str::to_owned));
@@ -79,7 +81,7 @@ pub(super) fn wrong_usage(error: &clap::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Escapes the arguments that a usage error quotes: a script may have passed on a client's name.
+/// Escapes the arguments quoted in a usage error, because a script may have passed a name chosen by a client.
 pub(super) fn escape_arguments(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(text)) = error.get(kind)
@@ -97,12 +99,12 @@ fn error_as_json(value: &Value) {
     let _nobody_reads = writeln!(std::io::stderr(), "{}", escape_json(&format!("{value:#}")));
 }
 
-/// Writes what somebody should know although nothing went wrong, to standard error.
+/// Writes an informational note to standard error.
 pub(super) fn note(text: &str) {
     let _nobody_reads = writeln!(std::io::stderr(), "weir: {}", escape(text));
 }
 
-/// An error for a program: what people read, and what of it can be branched on.
+/// Converts an error to JSON: the message, plus fields that a program can branch on.
 fn of_error(error: &anyhow::Error, said: &str, advice: Option<&str>) -> Value {
     let mut value = json!({ "error": said });
     if let Some(advice) = advice {
@@ -122,7 +124,7 @@ fn of_error(error: &anyhow::Error, said: &str, advice: Option<&str>) -> Value {
     value
 }
 
-/// An error for people: what went wrong, and why.
+/// Formats an error and its causes as one message.
 pub(super) fn in_words(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
@@ -130,7 +132,7 @@ pub(super) fn in_words(error: &anyhow::Error) -> String {
         let of_client = cause.downcast_ref::<weir_client::Error>();
         let said = match (of_admin, of_client) {
             (Some(error), _) => of_admin_call(error),
-            // Steps on the way to what was asked for.
+            // Omit the names of these requests, which are only preliminary steps.
             (
                 _,
                 Some(weir_client::Error::Server {
@@ -139,14 +141,14 @@ pub(super) fn in_words(error: &anyhow::Error) -> String {
             ) if !message.is_empty() => message.clone(),
             _ => cause.to_string(),
         };
-        // Many errors tell their cause themselves.
+        // Many errors already include their cause in their message.
         if !text.ends_with(&said) {
             if !text.is_empty() {
                 text.push_str(": ");
             }
             text.push_str(&said);
         }
-        // The clients' errors already tell their causes.
+        // These errors already include all their causes.
         if of_admin.is_some() || of_client.is_some() || cause.is::<ConfigError>() {
             break;
         }
@@ -154,21 +156,21 @@ pub(super) fn in_words(error: &anyhow::Error) -> String {
     text
 }
 
-/// Without the address that was asked, which whoever types a command did not choose.
+/// Formats an admin API error without the request path, which the user did not choose.
 fn of_admin_call(error: &AdminError) -> String {
     match error {
         AdminError::Refused { reason, .. } => reason.clone(),
         AdminError::Transport { reason, source, .. } => {
-            // What breaks off within an answer names no address.
+            // An error in the middle of a response has no URL.
             let at = source.url().map(|url| format!(" at {}", url.origin().ascii_serialization()));
-            let what = if source.is_connect() { "cannot be reached" } else { "gave no answer" };
+            let what = if source.is_connect() { "is unreachable" } else { "did not respond" };
             format!("weir{} {what}: {reason}", at.unwrap_or_default())
         }
         other => other.to_string(),
     }
 }
 
-/// What to do about an error, where that is the same whenever it comes.
+/// Returns a hint for errors that always have the same remedy.
 fn advice(error: &anyhow::Error) -> Option<String> {
     error.chain().find_map(|cause| match (cause.downcast_ref::<AdminError>(), cause.downcast_ref()) {
         (Some(error), _) => after_admin_call(error),
@@ -180,11 +182,11 @@ fn advice(error: &anyhow::Error) -> Option<String> {
 fn after_admin_call(error: &AdminError) -> Option<String> {
     match error {
         AdminError::Transport { source, .. } if source.is_connect() => {
-            Some("is weir running there? --url (or WEIR_URL) names another address".to_owned())
+            Some("is weir running at that address? Set another one with --url or WEIR_URL".to_owned())
         }
         AdminError::Transport { source, .. } if source.is_timeout() => None,
         AdminError::Transport { .. } | AdminError::Answer { .. } => {
-            Some("is that weir's admin address? --url (or WEIR_URL) names another one".to_owned())
+            Some("is that weir's admin address? Set another one with --url or WEIR_URL".to_owned())
         }
         AdminError::Refused { path, status, reason, .. } => after_refusal(path, status.as_u16(), reason),
         _ => None,
@@ -194,10 +196,10 @@ fn after_admin_call(error: &AdminError) -> Option<String> {
 fn after_request(error: &weir_client::Error) -> Option<String> {
     match error {
         weir_client::Error::Connect { .. } => Some(
-            "is weir running there? --service-url (or WEIR_SERVICE_URL) names another address".to_owned(),
+            "is weir running at that address? Set another one with --service-url or WEIR_SERVICE_URL".to_owned(),
         ),
         weir_client::Error::Protocol(_) => Some(
-            "is that where Pulsar clients connect? --service-url (or WEIR_SERVICE_URL) names another address"
+            "is that weir's Pulsar address? Set another one with --service-url or WEIR_SERVICE_URL"
                 .to_owned(),
         ),
         weir_client::Error::Server { message, .. } if is_of_namespace(message) => Some(NAMESPACES.to_owned()),
@@ -205,30 +207,33 @@ fn after_request(error: &weir_client::Error) -> Option<String> {
     }
 }
 
-/// What to do where a namespace is missing: no command of weir's makes one.
+/// Hint for a missing namespace. The CLI has no command that creates one.
 const NAMESPACES: &str =
-    "public/default is there from the start; PUT /admin/v2/namespaces/TENANT/NAMESPACE makes others";
+    "public/default exists by default; create other namespaces with PUT \
+         /admin/v2/namespaces/TENANT/NAMESPACE";
 
-/// Whether a refusal is of a namespace or tenant that is not there.
+/// Returns whether an error message reports a missing namespace or tenant.
 fn is_of_namespace(reason: &str) -> bool {
     let reason = reason.to_ascii_lowercase();
     ["namespace ", "tenant "].iter().any(|word| reason.starts_with(word))
         && reason.ends_with("does not exist")
 }
 
-/// The command that shows what there is, after a call for what is not there.
+/// Returns a hint for a rejected request: how to pass the token, or the command that lists the existing
+/// resources.
 fn after_refusal(path: &str, status: u16, reason: &str) -> Option<String> {
     let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     match (status, &segments[..]) {
         (401, _) => Some(
-            "--token (or WEIR_TOKEN) brings it; weir shows it at its first start, and keeps it in its data folder, in token"
+            "pass the token with --token or WEIR_TOKEN; the server prints it on first startup and \
+                 stores it in the file `token` in its data directory"
                 .to_owned(),
         ),
         (404, ["weir", "v1", "extensions", ..]) if reason.ends_with("is not registered") => {
-            Some("weir extension list shows the classes that are registered".to_owned())
+            Some("weir extension list shows the registered classes".to_owned())
         }
         (404, ["weir", "v1", "quarantine", ..]) if reason.contains("quarantine") => {
-            Some("weir quarantine list TOPIC shows what is there".to_owned())
+            Some("weir quarantine list TOPIC shows the quarantined messages".to_owned())
         }
         (404, ["weir", "v1", "bindings", ..]) => Some("weir filter list shows the bindings".to_owned()),
         (404, ["admin", ..]) if is_of_namespace(reason) => Some(NAMESPACES.to_owned()),
@@ -239,17 +244,17 @@ fn after_refusal(path: &str, status: u16, reason: &str) -> Option<String> {
     }
 }
 
-/// `1 message`, `2 messages`.
+/// Formats a count with its singular or plural noun: `1 message`, `2 messages`.
 pub(super) fn counted(number: u64, one: &str, more: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { more })
 }
 
-/// A moment as people read it; it comes in milliseconds since 1970.
+/// Formats milliseconds since the Unix epoch as an RFC 3339 time.
 pub(super) fn moment(millis: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis.min(LAST_MOMENT))).to_string()
 }
 
-/// Rows under headings, in columns as wide as what is in them; numbers stand on the right.
+/// A text table with columns sized to their content. Numeric columns are right-aligned.
 pub(super) struct Table {
     rows: Vec<Vec<String>>,
 }
@@ -261,13 +266,13 @@ impl Table {
         }
     }
 
-    /// Without headings: a name and a value in each row.
+    /// Creates a table without headings, for rows of a name and a value.
     pub(super) fn of_facts() -> Self {
         Self { rows: Vec::new() }
     }
 
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        // Two spaces separate columns.
+        // Collapse whitespace, because two spaces separate columns.
         let one_line = |cell: String| escape(&cell).split_whitespace().collect::<Vec<_>>().join(" ");
         self.rows.push(cells.map(one_line).into());
     }
@@ -302,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_as_wide_as_what_is_in_them() {
+    fn columns_fit_their_content() {
         let mut table = Table::new(&["name", "state"]);
         table.row(["grüße".into(), "in-force".into()]);
         table.row(["a".into(), String::new()]);
@@ -313,18 +318,18 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_stays_in_its_row_and_column() {
+    fn cell_content_cannot_break_the_layout() {
         let mut table = Table::new(&["name", "state"]);
         table.row(["注文".into(), "a".into()]);
         table.row(["b   c\r".into(), "\u{1b}[2J\u{202e}".into()]);
         assert_eq!(table.render(), "NAME   STATE\n注文   a\nb c\\r  \\u{1b}[2J\\u{202e}\n");
-        // Wider than a format string can pad.
+        // This is wider than the maximum padding of a format string.
         table.row(["x".repeat(70_000), "y".into()]);
         assert!(table.render().ends_with("xx  y\n"));
     }
 
     #[test]
-    fn a_cause_is_told_once() {
+    fn error_cause_is_printed_once() {
         #[derive(Debug, thiserror::Error)]
         #[error("x cannot be read: {source}")]
         struct Outer {

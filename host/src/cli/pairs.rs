@@ -1,23 +1,23 @@
-//! `-p key=value`, as often as wanted.
+//! Parsing of repeated `-p key=value` options.
 
 use std::collections::BTreeMap;
 
-/// Reads one `key=value`; for clap.
+/// Clap value parser for one `key=value` pair.
 ///
 /// # Errors
-/// When there is no `=`, or no key: wrong usage.
+/// Returns a usage error if the `=` or the key is missing.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some(("", _)) => Err("the key is empty; expected key=value".into()),
         Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
-        None => Err("there is no =; expected key=value".into()),
+        None => Err("missing =; expected key=value".into()),
     }
 }
 
-/// Pairs as a map.
+/// Collects pairs into a map.
 ///
 /// # Errors
-/// When a key is given twice: the server would take one of its values, and nobody knows which was meant.
+/// Fails if a key is repeated, because the server would silently pick one of its values.
 pub(super) fn map(pairs: &[(String, String)]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut map = BTreeMap::new();
     for (key, value) in pairs {
@@ -35,14 +35,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_may_hold_anything() {
+    fn value_may_be_empty_or_contain_separators() {
         assert_eq!(pair("a=b=c,d"), Ok(("a".into(), "b=c,d".into())));
         assert_eq!(pair("a="), Ok(("a".into(), String::new())));
         assert!(pair("a").is_err() && pair("=b").is_err());
     }
 
     #[test]
-    fn a_key_has_one_value() {
+    fn duplicate_key_is_rejected() {
         let given = |pairs: &[&str]| map(&pairs.iter().map(|text| pair(text).unwrap()).collect::<Vec<_>>());
         assert_eq!(given(&["b=1", "a=1"]).unwrap().len(), 2);
         let error = given(&["a=1", "b=1", "a=2"]).unwrap_err().to_string();

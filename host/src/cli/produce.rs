@@ -1,4 +1,4 @@
-//! `weir produce`.
+//! `weir produce`: publishes lines of input as messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader};
@@ -17,40 +17,45 @@ use super::{Global, arguments, output, pairs, watched};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  echo hello | weir produce greetings -p lang=en\n  echo '{\"payload\": \"a lamp\", \"properties\": {\"priority\": \"9\"}}' | weir produce orders --json\n  weir produce lines --file README.md\n\nWith --json each line is an object: {\"payload\": …, \"properties\": {…}, \"key\": \"…\"}; a payload that is not\ntext is sent as JSON. Properties and key of a line win over those given here. Blank lines are skipped;\nwithout --json each one is an empty message."
+    after_help = "Example:\n  echo hello | weir produce greetings -p lang=en\n  echo '{\"payload\": \"a lamp\", \
+         \"properties\": {\"priority\": \"9\"}}' | weir produce orders --json\n  weir produce lines \
+         --file README.md\n\nWith --json each line is an object: {\"payload\": …, \"properties\": {…}, \
+         \"key\": \"…\"}. A payload that is not\na string is sent as JSON. The properties and key of a \
+         line override the options. Blank lines are\nskipped with --json, and sent as empty messages \
+         without it."
 )]
 pub(super) struct Produce {
-    /// The topic: name, or persistent://tenant/namespace/name.
+    /// Topic, as a short name or persistent://tenant/namespace/name.
     #[arg(value_parser = arguments::topic)]
     topic: String,
-    /// A property of every message.
+    /// Property to set on every message.
     #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
     properties: Vec<(String, String)>,
-    /// The key of every message.
+    /// Key to set on every message.
     #[arg(long)]
     key: Option<String>,
     /// Read from this file instead of standard input.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Each line is a message in JSON, not its payload.
+    /// Parse each line as a JSON message instead of using it as the payload.
     #[arg(long)]
     json: bool,
 }
 
-/// How many messages may be out without a receipt.
+/// Maximum number of messages awaiting a receipt.
 const MOST_UNANSWERED: usize = 1000;
 
-/// Lines that are read ahead of what is sent.
+/// Maximum number of lines read ahead of sending.
 const MOST_READ_AHEAD: usize = 100;
 
-/// The answer to a message that is under way.
+/// The future receipt of a message in flight.
 type Answer = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
-/// A line with `--json`.
+/// An input line in `--json` mode.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
-    /// As it was written, so that numbers keep their digits.
+    /// Raw JSON, so that numbers keep all their digits.
     #[serde(default, deserialize_with = "present")]
     payload: Option<Box<RawValue>>,
     #[serde(default)]
@@ -58,7 +63,7 @@ struct Line {
     key: Option<String>,
 }
 
-/// Reads `null` as a payload too.
+/// Deserializes `null` as a payload instead of as a missing field.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(deserializer).map(Some)
 }
@@ -74,7 +79,7 @@ impl Produce {
         let mut sent = 0;
         let result = self.send(&producer, &mut lines, &mut answers, &mut sent, &progress).await;
         if let Err(error) = result {
-            // What is under way may be taken still.
+            // Messages in flight may still be accepted.
             for answer in answers {
                 sent += u64::from(answer.await.is_ok());
             }
@@ -97,7 +102,8 @@ impl Produce {
         }
     }
 
-    /// Sends line by line, and counts those that were taken; `answers` are what is under way when it fails.
+    /// Sends each line and counts the receipts in `sent`. On failure, `pending` holds the messages still in
+    /// flight.
     async fn send(
         &self,
         producer: &Producer,
@@ -125,13 +131,13 @@ impl Produce {
                 line = lines.recv(), if !ended && !full => match line {
                     None => ended = true,
                     Some((number, line)) => {
-                        let line = line.context("the input cannot be read")?;
+                        let line = line.context("cannot read the input")?;
                         if line.trim().is_empty() {
                             if self.json {
                                 continue;
                             }
                             if !std::mem::replace(&mut has_blank, true) {
-                                let note = format!("line {number} is blank; blank lines are sent as messages too");
+                                let note = format!("line {number} is blank; blank lines are also sent as messages");
                                 progress.suspend(|| output::note(&note));
                             }
                         }
@@ -145,16 +151,16 @@ impl Produce {
         Ok(())
     }
 
-    /// The lines of the input, with their numbers, read by a thread of their own: whoever types them takes
-    /// his time, and what he has typed is sent meanwhile.
+    /// Returns the numbered input lines. A separate thread reads them, so that messages are sent while
+    /// interactive input blocks.
     fn lines(&self) -> anyhow::Result<mpsc::Receiver<(u64, io::Result<String>)>> {
         let input: Box<dyn BufRead + Send> = match &self.file {
             None => Box::new(BufReader::new(io::stdin())),
             Some(file) => {
                 let opened = std::fs::File::open(file);
-                let opened = opened.with_context(|| format!("{} cannot be read", file.display()))?;
+                let opened = opened.with_context(|| format!("cannot read {}", file.display()))?;
                 if opened.metadata().is_ok_and(|metadata| metadata.is_dir()) {
-                    bail!("{} is a folder, expected a file", file.display());
+                    bail!("{} is a directory, expected a file", file.display());
                 }
                 Box::new(BufReader::new(opened))
             }
@@ -162,7 +168,7 @@ impl Produce {
         let (sender, lines) = mpsc::channel(MOST_READ_AHEAD);
         tokio::task::spawn_blocking(move || {
             for line in (1..).zip(weir_text::Lines::new(input)) {
-                // Nobody wants more lines once one has failed.
+                // The receiver is dropped after a line fails.
                 if sender.blocking_send(line).is_err() {
                     return;
                 }
@@ -177,14 +183,14 @@ impl Produce {
         let payload = if self.json {
             let not_a_message = |reason: &str| {
                 let expected = r#"expected {"payload": …, "properties": {…}, "key": "…"} on each line"#;
-                anyhow!("it is not a message in JSON ({reason}); {expected}")
+                anyhow!("invalid JSON message ({reason}); {expected}")
             };
-            // serde would take the items of an array for the fields.
+            // Serde would accept the items of an array as the fields.
             if line.trim_start().starts_with('[') {
-                return Err(not_a_message("it is an array"));
+                return Err(not_a_message("found an array"));
             }
             let read: Line = serde_json::from_str(line).map_err(|error| {
-                // The line of the input has been told: this one is always the first.
+                // The context already names the input line, and serde's line number is always 1.
                 let reason = error.to_string().replace(" at line 1 column ", ", at character ");
                 match weir_text::json::hint(line, &error) {
                     Some(hint) => not_a_message(&format!("{reason}: {hint}")),
@@ -193,10 +199,10 @@ impl Produce {
             })?;
             properties.extend(read.properties);
             key = read.key.or(key);
-            let payload = read.payload.context("it has no payload")?;
+            let payload = read.payload.context("the message has no payload")?;
             let payload = match payload.get() {
                 text if text.starts_with('"') => {
-                    serde_json::from_str(text).context("its payload is not text")?
+                    serde_json::from_str(text).context("the payload is not a valid string")?
                 }
                 other => weir_text::json::compact(other),
             };
@@ -210,7 +216,7 @@ impl Produce {
 
 /// Waits for the receipt of a line.
 async fn answered(number: u64, receipt: Receipt) -> anyhow::Result<()> {
-    receipt.wait().await.with_context(|| format!("line {number} was not taken"))?;
+    receipt.wait().await.with_context(|| format!("failed to publish line {number}"))?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! `weir quarantine`.
+//! `weir quarantine`: commands that manage quarantined messages.
 
 use clap::{ArgGroup, Args, Subcommand};
 use weir_client::QuarantineTarget;
@@ -10,38 +10,38 @@ use super::{Format, Global, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Quarantine {
-    /// List messages in quarantine: where they lie, what broke on them, how often and why.
+    /// List quarantined messages with their ID, the failing filter, the number of attempts and the reason.
     #[command(after_help = "Example:\n  weir quarantine list orders -s urgent")]
     List {
-        /// The topic, all partitions together.
+        /// Topic name. All its partitions are included.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// Of one subscription; of all without it.
+        /// List only this subscription instead of all.
         #[arg(long, short = 's')]
         subscription: Option<String>,
-        /// Show at most so many.
+        /// Maximum number of messages to list.
         #[arg(short = 'n', long, value_name = "N", value_parser = arguments::number, default_value_t = 1000)]
         number: u64,
     },
-    /// Show a message in quarantine: why it is there, and what is in it.
+    /// Show a quarantined message: the reason for its quarantine and its content.
     #[command(after_help = "Example:\n  weir quarantine show orders 5:3:-1 -s urgent")]
     Show {
-        /// The topic.
+        /// Topic name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// The message, as the list names it: ledger:entry:partition, and its number in a batch.
+        /// Message ID as shown in the list: ledger:entry:partition, with an optional batch index.
         #[arg(value_name = "MESSAGE-ID", value_parser = arguments::message)]
         message: String,
-        /// The subscription.
+        /// Subscription name.
         #[arg(long, short = 's')]
         subscription: String,
     },
-    /// Let messages back in: they are judged again, by what is in force now.
+    /// Release messages from quarantine, to be re-evaluated by the active filters.
     #[command(
         after_help = "Examples:\n  weir quarantine release orders 5:3:-1 -s urgent\n  weir quarantine release orders -s urgent --all"
     )]
     Release(Which),
-    /// Acknowledge messages for good: the subscription never gets them.
+    /// Acknowledge quarantined messages permanently. The subscription will never receive them.
     #[command(
         after_help = "Examples:\n  weir quarantine drop orders 5:3:-1:0 -s urgent\n  weir quarantine drop orders -s urgent --all"
     )]
@@ -51,21 +51,22 @@ pub(super) enum Quarantine {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("which").required(true).args(["messages", "all"]))]
 pub(super) struct Which {
-    /// The topic.
+    /// Topic name.
     #[arg(value_parser = arguments::topic)]
     topic: String,
-    /// The messages, as the list names them. Without the number in a batch, all of the batch that are there.
+    /// Message IDs as shown in the list. An ID without a batch index selects all quarantined messages of the
+    /// batch.
     #[arg(value_name = "MESSAGE-ID", value_parser = arguments::message)]
     messages: Vec<String>,
-    /// The subscription.
+    /// Subscription name.
     #[arg(long, short = 's')]
     subscription: String,
-    /// All of the subscription.
+    /// Select all quarantined messages of the subscription.
     #[arg(long)]
     all: bool,
 }
 
-/// What is done with messages.
+/// An operation on quarantined messages.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Release,
@@ -95,7 +96,7 @@ impl Quarantine {
     }
 }
 
-/// The full name of a topic, which may be given short.
+/// Returns the fully qualified form of a topic name.
 fn full(topic: &str) -> anyhow::Result<String> {
     Ok(TopicName::new(topic)?.to_string())
 }
@@ -117,13 +118,13 @@ async fn list(global: &Global, topic: &str, subscription: Option<&str>, number: 
         Format::Table => print_list(&found),
     }
     if next.is_some() {
-        output::note(&format!("there may be more than these {number}; -n shows more"));
+        output::note(&format!("showing the first {number} messages; use -n to show more"));
     }
     Ok(())
 }
 
 fn print_list(found: &[Quarantined]) {
-    let mut table = Table::new(&["message", "subscription", "since", "times", "kind", "class", "reason"]);
+    let mut table = Table::new(&["message", "subscription", "since", "attempts", "kind", "class", "reason"]);
     for one in found {
         table.row([
             one.id.clone(),
@@ -181,9 +182,9 @@ fn print_message(found: &QuarantinedMessage) {
     let mut rows = vec![
         ("topic", why.topic.clone()),
         ("subscription", why.subscription.clone()),
-        ("tried", format!("{} times", why.times)),
+        ("evaluated", format!("{} times", why.times)),
         ("withheld since", output::moment(why.since)),
-        ("in quarantine since", output::moment(why.quarantined_at)),
+        ("quarantined at", output::moment(why.quarantined_at)),
         ("failure", why.kind.clone()),
         ("class", or_dash(&why.class)),
         ("version", or_dash(&why.version)),
@@ -212,7 +213,7 @@ fn print_message(found: &QuarantinedMessage) {
             .map(|(name, value)| (format!("property {name}"), value.clone()))
             .collect();
         payload = Some(match &message.unreadable {
-            Some(reason) => format!("{size} bytes that cannot be read: {reason}"),
+            Some(reason) => format!("{size} bytes, unreadable: {reason}"),
             None => in_words(message),
         });
     }
@@ -229,7 +230,7 @@ fn print_message(found: &QuarantinedMessage) {
     table.print();
 }
 
-/// The size of a payload, and its begin.
+/// Formats the size of a payload and its first bytes.
 fn in_words(message: &ShownMessage) -> String {
     let ShownMessage { size, payload, payload_encoding, payload_is_cut, .. } = message;
     let cut = if *payload_is_cut { "…" } else { "" };

@@ -1,17 +1,17 @@
-//! `weir rocketmq`: what RocketMQ clients have here.
+//! `weir rocketmq`: commands that inspect RocketMQ topics.
 
 use clap::Subcommand;
 
 use super::output::{self, Table};
 use super::{Format, Global};
 
-/// `weir rocketmq …`
+/// Subcommands of `weir rocketmq`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Rocketmq {
-    /// List the topics: messages, and how many of them each group has still to look at.
+    /// List RocketMQ topics with their message count and the lag of each consumer group.
     #[command(after_help = "Example:\n  weir rocketmq topics orders")]
     Topics {
-        /// Only this one; retry topics and dead letters are %RETRY%GROUP and %DLQ%GROUP.
+        /// Show only this topic. Retry and dead-letter topics are named %RETRY%GROUP and %DLQ%GROUP.
         topic: Option<String>,
     },
 }
@@ -23,7 +23,7 @@ impl Rocketmq {
         if global.output == Format::Json {
             return output::json(&topics);
         }
-        let mut table = Table::new(&["topic", "queues", "messages", "group", "behind"]);
+        let mut table = Table::new(&["topic", "queues", "messages", "group", "lag"]);
         for topic in &topics {
             let messages: u64 = topic.queues.iter().map(|queue| queue.end - queue.begin.min(queue.end)).sum();
             let row = |group: String, behind: String| {

@@ -1,4 +1,4 @@
-//! `weir serve`.
+//! `weir serve`: loads the configuration and runs the server.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use tracing::warn;
 use super::config::Chosen;
 use crate::config::foreign_variables;
 
-/// See [`crate::serve`].
+/// Arguments of `weir serve`. See [`crate::serve`].
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  weir serve --data data --plugins plugins --set listen.pulsar=0.0.0.0:6650"
@@ -17,10 +17,10 @@ use crate::config::foreign_variables;
 pub(super) struct Serve {
     #[command(flatten)]
     chosen: Chosen,
-    /// The data folder: --set storage.data=DIR.
+    /// Data directory. Same as --set storage.data=DIR.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// The drop folder: --set plugins.folder=DIR.
+    /// Plugin directory. Same as --set plugins.folder=DIR.
     #[arg(long, value_name = "DIR")]
     plugins: Option<PathBuf>,
 }
@@ -30,7 +30,7 @@ impl Serve {
         let mut settings = Vec::new();
         for (key, folder) in [("storage.data", &self.data), ("plugins.folder", &self.plugins)] {
             if let Some(folder) = folder {
-                let folder = folder.to_str().with_context(|| format!("{} is not text", folder.display()))?;
+                let folder = folder.to_str().with_context(|| format!("{} is not valid UTF-8", folder.display()))?;
                 settings.push(format!("{key}={folder}"));
             }
         }
@@ -42,12 +42,12 @@ impl Serve {
         if !foreign.is_empty() {
             warn!(
                 variables = foreign.join(", "),
-                "begin as weir's variables do and are none of them; they do nothing"
+                "ignoring unknown environment variables with the WEIR_ prefix"
             );
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         let result = runtime.block_on(crate::serve::run(config, places));
-        // What still blocks (a disk, a library) does not keep the process.
+        // A thread blocked on the disk or in a native library must not keep the process alive.
         runtime.shutdown_background();
         result
     }

@@ -1,4 +1,4 @@
-//! `weir topic`.
+//! `weir topic`: commands that manage topics.
 
 use std::collections::BTreeMap;
 
@@ -14,90 +14,92 @@ use super::{Format, Global, arguments, filter, offload, pairs};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Topic {
-    /// List the topics of a namespace that a client with these properties may see.
+    /// List the topics of a namespace that are visible to a client with the given properties.
     #[command(
         after_help = "Example:\n  weir topic list public/default -p env=prod --pattern 'public/default/orders.*'"
     )]
     List {
-        /// tenant/namespace
+        /// Namespace, as tenant/namespace.
         #[arg(value_parser = arguments::namespace)]
         namespace: String,
-        /// What the client says of itself; given to the lister in force.
+        /// Client property to pass to the active lister.
         #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
         properties: Vec<(String, String)>,
-        /// Only those whose whole name matches this regular expression, as in public/default/orders.*; non-persistent
-        /// ones among them, and all partitions of a topic whose own name matches. It is asked as clients ask: the rules in
-        /// listing.rules count.
+        /// List only topics whose full name matches this regular expression, such as public/default/orders.*.
+        /// This includes non-persistent topics, and all partitions of a topic whose base name matches. The
+        /// request uses the client protocol, so listing.rules applies.
         #[arg(long)]
         pattern: Option<String>,
-        /// All of them, non-persistent ones and the broker's own too, whatever the lister in force would show.
+        /// List all topics, including non-persistent and system topics, bypassing the active lister.
         #[arg(long, conflicts_with_all = ["properties", "pattern"])]
         all: bool,
     },
-    /// Create a topic, with properties or partitions.
+    /// Create a topic, optionally with properties or partitions.
     #[command(after_help = "Example:\n  weir topic create orders -p env=prod --partitions 3")]
     Create {
-        /// The topic: name, or persistent://tenant/namespace/name.
+        /// Topic, as a short name or persistent://tenant/namespace/name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// A property of the topic, for listers.
+        /// Topic property, which listers can read.
         #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
         properties: Vec<(String, String)>,
-        /// How many partitions; without this it is not partitioned.
+        /// Number of partitions. If omitted, the topic is non-partitioned.
         #[arg(long, value_name = "N", value_parser = arguments::partitions, allow_negative_numbers = true)]
         partitions: Option<u32>,
     },
-    /// Show a topic's counters and its subscriptions.
+    /// Show the counters and subscriptions of a topic.
     #[command(after_help = "Example:\n  weir topic stats orders")]
     Stats {
-        /// The topic.
+        /// Topic name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
     },
-    /// Change a topic's properties, which all its partitions have, or give it more partitions; what is not named stays.
+    /// Update a topic's properties, which its partitions share, or increase its partition count. Other
+    /// settings are unchanged.
     #[command(
         after_help = "Examples:\n  weir topic set orders -p region=west --remove env\n  weir topic set orders --partitions 6"
     )]
     Set {
-        /// The topic.
+        /// Topic name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
         #[command(flatten)]
         change: Change,
     },
-    /// Move a topic's older messages to the object store (offload.to), as whole ledgers; they are read as before.
+    /// Offload a topic's older ledgers to the object store (offload.to). Their messages remain readable.
     #[command(after_help = "Example:\n  weir topic offload orders -s 10G")]
     Offload {
-        /// The topic; of a partitioned one, each partition by itself.
+        /// Topic name. Each partition of a partitioned topic is offloaded separately.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// How much may stay on local disk: bytes, or a number and a unit, as in 10G or 1.5GiB. The newest ledger stays in any case.
+        /// Maximum size to keep on local disk, in bytes or with a unit such as 10G or 1.5GiB. The newest
+        /// ledger is always kept.
         #[arg(
             short = 's', long = "size-threshold", value_name = "SIZE", value_parser = weir_client::parse_size,
             allow_hyphen_values = true
         )]
         size: u64,
-        /// Wait until it has ended, as offload-status does.
+        /// Wait for the offload to finish, like offload-status --wait.
         #[arg(short = 'w', long)]
         wait: bool,
     },
-    /// Say how the last offload of a topic stands that was asked for.
+    /// Show the status of the most recently triggered offload of a topic.
     #[command(after_help = "Example:\n  weir topic offload-status orders -w")]
     OffloadStatus {
-        /// The topic.
+        /// Topic name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// Wait until it has ended.
+        /// Wait for the offload to finish.
         #[arg(short = 'w', long)]
         wait: bool,
     },
-    /// Delete a topic with its messages and subscriptions. Bindings that name it stay.
+    /// Delete a topic with its messages and subscriptions. Its bindings are kept.
     #[command(after_help = "Example:\n  weir topic delete orders --force")]
     Delete {
-        /// The topic.
+        /// Topic name.
         #[arg(value_parser = arguments::topic)]
         topic: String,
-        /// Even if it has producers or consumers.
+        /// Delete the topic even if it has producers or consumers.
         #[arg(long)]
         force: bool,
     },
@@ -106,13 +108,13 @@ pub(super) enum Topic {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct Change {
-    /// A property that it gets, or another value for one that it has.
+    /// Property to add or update.
     #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
     properties: Vec<(String, String)>,
-    /// A property that it loses.
+    /// Property to remove.
     #[arg(long, value_name = "KEY")]
     remove: Vec<String>,
-    /// How many partitions it has from now on: more than it had.
+    /// New number of partitions. It must be greater than the current number.
     #[arg(long, value_name = "N", value_parser = arguments::partitions, allow_negative_numbers = true)]
     partitions: Option<u32>,
 }
@@ -130,7 +132,7 @@ impl Topic {
             Self::Create { topic, properties, partitions } => {
                 let topic = full(&topic)?;
                 admin.create_topic(&topic, partitions, &pairs::map(&properties)?).await?;
-                done(global.output, &format!("{topic} is created"))
+                done(global.output, &format!("created {topic}"))
             }
             Self::Stats { topic } => {
                 let topic = TopicName::new(&topic)?;
@@ -149,17 +151,17 @@ impl Topic {
                 }
             }
             Self::Set { topic, change } => {
-                // A partition has the properties of its topic.
+                // Partitions share the properties of their topic.
                 let topic = TopicName::new(&topic)?.base().to_string();
                 change.make(&admin, &topic).await?;
-                done(global.output, &format!("{topic} is changed"))
+                done(global.output, &format!("updated {topic}"))
             }
             Self::Offload { topic, size, wait } => offload::by_size(global, &full(&topic)?, size, wait).await,
             Self::OffloadStatus { topic, wait } => offload::status(global, &full(&topic)?, wait).await,
             Self::Delete { topic, force } => {
                 let topic = full(&topic)?;
                 admin.delete_topic(&topic, force).await?;
-                done(global.output, &format!("{topic} is deleted"))?;
+                done(global.output, &format!("deleted {topic}"))?;
                 left_of(&admin, &topic).await.iter().for_each(|note| output::note(note));
                 Ok(())
             }
@@ -168,17 +170,18 @@ impl Topic {
 }
 
 impl Change {
-    /// What is mostly refused comes first, so that nothing is changed then.
+    /// Applies the update. The steps most likely to be rejected come first, so that a rejection changes
+    /// nothing.
     async fn make(self, admin: &Admin, topic: &str) -> anyhow::Result<()> {
         let properties = pairs::map(&self.properties)?;
         if let Some(key) = self.remove.iter().find(|key| properties.contains_key(*key)) {
-            anyhow::bail!("the property {key:?} is both set and removed; expected one of them");
+            anyhow::bail!("the property {key:?} cannot be both set and removed");
         }
         if !self.remove.is_empty() {
             let known = admin.properties(topic).await?;
             if let Some(key) = self.remove.iter().find(|key| !known.contains_key(*key)) {
                 let keys: Vec<&str> = known.keys().map(String::as_str).collect();
-                anyhow::bail!("{topic} has no property {key:?}; it has: {}", keys.join(", "));
+                anyhow::bail!("{topic} has no property {key:?}; its properties are: {}", keys.join(", "));
             }
         }
         if let Some(partitions) = self.partitions {
@@ -194,35 +197,36 @@ impl Change {
     }
 }
 
-/// Has a topic's figures printed, and gives its properties: those are asked for afterwards, so that whoever does not
-/// get them has the figures.
+/// Prints a topic's stats with `print` and returns its properties. The properties are fetched last, so that
+/// the stats are shown even if that request fails.
 async fn show(
     admin: &Admin,
     topic: &TopicName,
     print: impl FnOnce(&Value),
 ) -> anyhow::Result<BTreeMap<String, String>> {
     print(&admin.stats(topic.as_str()).await?);
-    // A partition has those of its topic.
+    // Partitions share the properties of their topic.
     let properties = admin.properties(topic.base().as_str()).await;
-    properties.context("the properties cannot be shown")
+    properties.context("cannot fetch the topic's properties")
 }
 
-/// What is to be said of the bindings of a topic that was deleted.
+/// Returns a note for each binding that remains after a topic was deleted.
 async fn left_of(admin: &Admin, topic: &str) -> Vec<String> {
     let bindings = match admin.bindings().await {
         Ok(bindings) => bindings,
-        // Another server than weir has none to tell of.
+        // A server other than weir has no bindings.
         Err(error) if error.status().is_some_and(|status| status.as_u16() == 404) => Vec::new(),
         Err(error) => {
             let reason = output::in_words(&error.into());
-            return vec![format!("whether bindings still name it is not known (weir filter list): {reason}")];
+            return vec![format!("cannot check for remaining bindings of the topic (see weir filter list): {reason}")];
         }
     };
     let of_it = bindings.iter().filter(|binding| binding.topic.as_deref() == Some(topic));
     of_it
         .map(|binding| {
             format!(
-                "the binding of {} stays, for a topic of that name that comes again: {}",
+                "the binding of {} remains and will apply if the topic is created again; to unbind: \
+                     {}",
                 filter::in_words(binding),
                 filter::how_to_unbind(binding)
             )
@@ -239,14 +243,15 @@ async fn list(
     pairs::map(properties)?;
     let topics = match pattern {
         None => global.admin()?.topics(namespace, properties).await?,
-        // REST has no pattern; the binary protocol has.
+        // Only the binary protocol supports patterns.
         Some(pattern) => {
             let topics = matching(&global.client().await?, namespace, &pattern, properties).await?;
-            // A frequent slip, which finds nothing.
+            // Omitting the namespace is a common mistake that matches nothing.
             let is_whole = pattern.contains('/') || pattern.starts_with(['.', '^', '(']);
             anyhow::ensure!(
                 is_whole || !topics.is_empty(),
-                "no topic is called {pattern:?}: the whole name has to match; expected {namespace}/{pattern}"
+                "no topic matches {pattern:?}: the pattern must match the full name; try \
+                     {namespace}/{pattern}"
             );
             topics
         }
@@ -264,13 +269,13 @@ fn print_names(global: &Global, topics: &[String]) -> anyhow::Result<()> {
     }
 }
 
-/// The full name of a topic, which may be given short.
+/// Returns the fully qualified form of a topic name.
 fn full(topic: &str) -> anyhow::Result<String> {
     Ok(TopicName::new(topic)?.to_string())
 }
 
-/// The topics whose whole name, domain and partition dropped, matches: as the server finds them or, where
-/// it leaves patterns to its clients, as found here.
+/// Returns the topics whose full name, without domain and partition suffix, matches the pattern. Filters
+/// locally if the server leaves patterns to its clients.
 async fn matching(
     client: &Client,
     namespace: &str,
@@ -284,7 +289,7 @@ async fn matching(
     }
     let without_domain = pattern.split_once("://").map_or(pattern, |(_, rest)| rest);
     let whole = regex::Regex::new(&format!("^(?:{without_domain})$")).with_context(|| {
-        format!("the server does not apply the pattern {pattern:?}, nor can it be applied here")
+        format!("the server did not apply the pattern {pattern:?}, and it cannot be compiled locally")
     })?;
     let matches = |topic: &String| {
         TopicName::new(topic).is_ok_and(|topic| whole.is_match(topic.base().without_domain()))
@@ -292,14 +297,14 @@ async fn matching(
     Ok(list.topics.into_iter().filter(matches).collect())
 }
 
-/// A row for each subscription of the topic, or of each of its partitions.
+/// Prints the topic's totals, then a row for each subscription of the topic or of each partition.
 fn print_stats(stats: &Value) {
     let number = |value: &Value, name: &str| value[name].as_u64().unwrap_or(0).to_string();
     let mut totals =
-        Table::new(&["messages in", "bytes in", "messages out", "bytes out", "stored bytes", "lost"]);
+        Table::new(&["messages in", "bytes in", "messages out", "bytes out", "stored bytes", "dropped"]);
     let counted = ["msgInCounter", "bytesInCounter", "msgOutCounter", "bytesOutCounter", "storageSize"];
     let [messages_in, bytes_in, messages_out, bytes_out, stored] = counted.map(|name| number(stats, name));
-    // Only topics that are not persistent lose messages: to consumers that are too slow, or not there.
+    // Only non-persistent topics drop messages, when consumers are too slow or absent.
     let lost = stats["msgDropCounter"].as_u64().map_or_else(|| "-".to_owned(), |lost| lost.to_string());
     totals.row([messages_in, bytes_in, messages_out, bytes_out, stored, lost]);
     totals.print();
@@ -316,7 +321,7 @@ fn print_stats(stats: &Value) {
         "accepted",
         "rejected",
         "rescheduled",
-        "broke",
+        "failed",
         "withheld",
         "quarantined",
         "paused",
@@ -353,7 +358,7 @@ fn print_stats(stats: &Value) {
     }
 }
 
-/// Why delivery waits, and since when.
+/// Formats the reason and start time of a delivery pause.
 fn paused(paused: &Value) -> String {
     match (paused["reason"].as_str(), paused["since"].as_u64()) {
         (None, _) => "-".to_owned(),
@@ -373,7 +378,7 @@ mod tests {
 
     const TOPIC: &str = "persistent://public/default/flights";
 
-    /// A server that answers each call, by the last part of its address, with this.
+    /// Starts a mock server that selects its response by the last path segment.
     async fn server(answers: &'static [(&'static str, u16, &'static str)]) -> Admin {
         let answer = move |Path(path): Path<String>| async move {
             let last = path.rsplit('/').next().unwrap().to_owned();
@@ -389,7 +394,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn figures_are_shown_even_if_the_properties_cannot_be() {
+    async fn stats_are_shown_even_if_fetching_properties_fails() {
         let admin = server(&[
             ("partitions", 200, r#"{"partitions": 0}"#),
             ("stats", 200, r#"{"msgInCounter": 7}"#),
@@ -404,11 +409,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bindings_that_cannot_be_asked_for_are_told_of() {
+    async fn remaining_bindings_and_lookup_failures_are_reported() {
         let broken = server(&[("bindings", 500, r#"{"reason": "on fire"}"#)]).await;
         let said = left_of(&broken, TOPIC).await;
         assert!(said.len() == 1 && said[0].contains("on fire"), "{said:?}");
-        assert_eq!(left_of(&server(&[]).await, TOPIC).await, Vec::<String>::new(), "a server without any");
+        assert_eq!(left_of(&server(&[]).await, TOPIC).await, Vec::<String>::new(), "a server without bindings");
         const ONE_OF_TWO: &str = r#"[{"topic": "persistent://public/default/flights", "filters": []},
             {"pattern": "a", "filters": []}]"#;
         let bound = left_of(&server(&[("bindings", 200, ONE_OF_TWO)]).await, TOPIC).await;

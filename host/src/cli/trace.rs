@@ -1,4 +1,4 @@
-//! `weir filter trace`.
+//! `weir filter trace`: streams filter decisions.
 
 use clap::Args;
 use weir_client::TraceOptions;
@@ -8,22 +8,22 @@ use weir_extension::TopicName;
 use super::output;
 use super::{Format, Global, arguments};
 
-/// What is followed.
+/// Arguments of `weir filter trace`.
 #[derive(Debug, Args)]
 pub(super) struct Trace {
-    /// Only about messages of this topic, all partitions.
+    /// Trace only this topic, including all its partitions.
     #[arg(long, value_parser = arguments::topic)]
     topic: Option<String>,
-    /// Only for this subscription.
+    /// Trace only this subscription.
     #[arg(long, short = 's')]
     subscription: Option<String>,
-    /// Only by chains that have this class.
+    /// Trace only chains that contain this class.
     #[arg(long, value_parser = arguments::class)]
     class: Option<String>,
-    /// One decision of so many.
+    /// Print one in every N decisions.
     #[arg(long, value_name = "N", value_parser = arguments::number, default_value_t = 1)]
     sample: u64,
-    /// End after so many.
+    /// Stop after N decisions.
     #[arg(short = 'n', long, value_name = "N", value_parser = arguments::number)]
     number: Option<u64>,
 }
@@ -55,7 +55,7 @@ impl Trace {
 fn print(TraceLine { decision, lost }: &TraceLine) {
     if let Some(lost) = lost {
         output::note(&format!(
-            "{} lost: they came faster than they were read; --sample takes fewer",
+            "{} lost because the output could not keep up; use --sample to reduce the rate",
             output::counted(*lost, "decision", "decisions")
         ));
     }

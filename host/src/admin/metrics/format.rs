@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, header};
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::registry::Registry;
 
-/// A label value that may hold any text. Use it for every label that is not a constant.
+/// A label value that is escaped when encoded. Use it for every label that is not a constant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::admin) struct Label(String);
 
@@ -20,7 +20,7 @@ impl Label {
 
 impl EncodeLabelValue for Label {
     fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        // The only escape sequences that either format has.
+        // These are the only escape sequences in either format.
         encoder.write_str(&self.0.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
     }
 }
@@ -32,7 +32,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// OpenMetrics if the `Accept` headers name it and do not prefer `text/plain`.
+    /// Selects OpenMetrics if the `Accept` headers list it and do not prefer `text/plain`.
     pub(super) fn negotiate(headers: &HeaderMap) -> Self {
         let quality = |media_type: &str| {
             let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
@@ -68,7 +68,8 @@ impl Format {
     }
 }
 
-/// Rewrites the comment lines: the classic format names a family like its samples, and has no info type and no units.
+/// Converts OpenMetrics to the classic format by rewriting the comment lines. In the classic format a family
+/// has the same name as its samples, and there is no info type and no unit.
 fn to_classic(open_metrics: &str) -> Result<String, fmt::Error> {
     let mut text = String::with_capacity(open_metrics.len());
     let mut help = "";
@@ -84,7 +85,8 @@ fn to_classic(open_metrics: &str) -> Result<String, fmt::Error> {
                 let (suffix, kind) = match kind {
                     "counter" => ("_total", kind),
                     "info" => ("_info", "gauge"),
-                    // Pulsar's names end like this, which Prometheus reserves for histograms among typed metrics.
+                    // Pulsar's names end in `_count`, a suffix that Prometheus reserves for histograms in
+                    // typed metrics.
                     "gauge" if name.ends_with("_count") => ("", "untyped"),
                     _ => ("", kind),
                 };

@@ -1,4 +1,4 @@
-//! Message ids as Pulsar writes them, and where a page of a list ended.
+//! Message IDs in Pulsar's text format, and the pagination cursor of the quarantine list.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,13 +7,13 @@ use serde::{Deserialize, Deserializer};
 
 use super::{MessagePlace, Position};
 
-/// `ledger:entry`, `ledger:entry:partition` or `ledger:entry:partition:index`; partition −1 is that of a topic
-/// that has none.
+/// A message ID: `ledger:entry`, `ledger:entry:partition` or `ledger:entry:partition:index`. Partition −1
+/// means that the topic is not partitioned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::admin) struct MessageId {
     pub(in crate::admin) position: Position,
     pub(in crate::admin) partition: Option<u32>,
-    /// Its number in its batch; without one all messages of the entry are meant.
+    /// Batch index. `None` selects all messages of the entry.
     pub(in crate::admin) index: Option<u32>,
 }
 
@@ -24,7 +24,7 @@ impl FromStr for MessageId {
         let read = || {
             let mut parts = text.split(':');
             let ledger = parts.next()?.parse().ok()?;
-            // An alias has a negative entry id; some clients print it unsigned.
+            // An alias has a negative entry ID, which some clients print as unsigned.
             let entry = parts.next()?;
             let alias = entry.parse().ok().filter(|entry| *entry < -1).map(i64::cast_unsigned);
             let entry = alias.or(entry.parse().ok())?;
@@ -64,7 +64,7 @@ impl<'de> Deserialize<'de> for MessageId {
     }
 }
 
-/// The last message of a page. Its text is for this address alone.
+/// Pagination cursor that identifies the last message of a page. Its text form is opaque to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct After {
     pub(super) partition: u32,
@@ -97,7 +97,7 @@ impl FromStr for After {
                 subscription: parts.next()?.to_owned(),
             })
         };
-        read().ok_or_else(|| "after is not what a page before gave as next".to_owned())
+        read().ok_or_else(|| "after must be the value of next from a previous page".to_owned())
     }
 }
 
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_read_as_pulsar_writes_them() {
+    fn parses_pulsar_message_ids() {
         for (text, whole) in [
             ("5:3", "5:3:-1"),
             ("5:3:-1", "5:3:-1"),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_goes_on_where_it_ended_whatever_the_subscription_is_called() {
+    fn page_cursor_round_trips_with_any_subscription_name() {
         let place = MessagePlace { position: Position { ledger: 5, entry: 3 }, index: 2 };
         for subscription in ["s", "a:b", "", ":"] {
             let after = After { partition: 1, place, subscription: subscription.to_owned() };
