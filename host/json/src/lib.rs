@@ -1,7 +1,7 @@
-//! Reader for JSON documents that embed a user's configuration.
+//! Parser for JSON documents that embed a user's configuration.
 //!
-//! `serde_json` reads 127 levels. An earlier release accepted configurations of that depth, and a stored record or
-//! an admin response adds its own levels around them.
+//! `serde_json` limits nesting to 127 levels. An earlier release accepted configurations of that depth, and a
+//! stored record or an admin response wraps them in further levels.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Error, Value};
 
-/// Levels that are read in addition to the 127 of `serde_json`.
+/// Nesting levels accepted in addition to the 127 that `serde_json` accepts.
 const EXTRA_DEPTH: usize = 128;
 
-/// Like [`serde_json::from_slice`], for documents up to 255 levels deep.
+/// Deserializes like [`serde_json::from_slice`], but accepts documents up to 255 levels deep.
 ///
 /// # Errors
-/// When the bytes are not JSON, are nested deeper, or do not match `T`.
+/// Fails if the input is not JSON, is nested deeper than that, or does not match `T`.
 pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {
     match serde_json::from_slice(json) {
         // Raw values are scanned without a depth limit, so a syntax error that remains is a real one.
@@ -27,7 +27,7 @@ pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {
     }
 }
 
-/// Splits off outer levels, at most `extra_depth` of them, until `serde_json` can read the parts.
+/// Splits off up to `extra_depth` outer levels, until `serde_json` can parse the parts.
 fn parse(json: &RawValue, extra_depth: usize) -> Result<Value, Error> {
     let text = json.get();
     match serde_json::from_str(text) {
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_are_read_up_to_255_levels() {
+    fn parses_documents_up_to_255_levels() {
         for depth in [0, 1, 127, 128, 131, 255] {
             let value = nested(depth);
             assert_eq!(from_slice::<Value>(format!(" {value:#}\n").as_bytes()).unwrap(), value, "{depth}");
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn fuzz_what_serde_json_reads_is_read_alike() {
+    fn fuzz_agrees_with_serde_json() {
         weir_fuzz::fuzz(&[3, 126, 140].map(|depth| nested(depth).to_string().into_bytes()), |bytes, _| {
             let read = from_slice::<Value>(bytes);
             if let Ok(value) = serde_json::from_slice::<Value>(bytes) {

@@ -1,6 +1,6 @@
-//! Schemas in Avro's form, as far as it matters whether they are the same and what they read.
+//! Avro schema parser, covering what is needed for equality and compatibility checks.
 //!
-//! Names are not held against Avro's rules: the client's library made them, and some of them use `$`.
+//! Names are not validated against Avro's naming rules: client libraries generate them, and some use `$`.
 //!
 //! Source: the Avro specification, 1.12.
 
@@ -18,7 +18,7 @@ pub(crate) use self::reads::{Effort, TooComplex};
 /// Index of a [`Node`].
 type Id = usize;
 
-/// A schema as a graph, in the order in which it is written: equal ones have equal graphs.
+/// An Avro schema as a graph. Nodes are in definition order, so equal schemas have equal graphs.
 #[derive(Debug)]
 pub(crate) struct Avro {
     nodes: Vec<Node>,
@@ -26,19 +26,19 @@ pub(crate) struct Avro {
     aliases: Aliases,
 }
 
-/// Other names, by which what was written is known here. They do not make a schema another one.
+/// Aliases that map a writer's names to the names in this schema. They do not affect schema equality.
 #[derive(Debug, Default)]
 struct Aliases {
-    /// Of records, enumerations and fixed ones, by their full names.
+    /// Alias → name of a record, enum or fixed type, both as full names.
     types: HashMap<String, String>,
-    /// Of fields, by their record's full name.
+    /// Record's full name → field alias → field name.
     fields: HashMap<String, HashMap<String, String>>,
 }
 
 #[derive(Debug, PartialEq)]
 struct Node {
     shape: Shape,
-    /// What else is said of it: logical types, classes of languages.
+    /// Additional attributes, such as logical types and language-specific class names.
     said: BTreeMap<String, Value>,
 }
 
@@ -96,21 +96,22 @@ impl Primitive {
 }
 
 impl Avro {
-    /// Reads a schema.
+    /// Parses a schema definition.
     ///
     /// # Errors
-    /// With what is wrong, for people.
+    /// Returns a human-readable description of the problem.
     pub(crate) fn parse(definition: &[u8]) -> Result<Self, String> {
-        let value: Value = serde_json::from_slice(definition).map_err(|error| format!("no JSON: {error}"))?;
+        let value: Value = serde_json::from_slice(definition).map_err(|error| format!("invalid JSON: {error}"))?;
         let mut reader = Reader::default();
         let root = reader.read(&value, "")?;
         Ok(Self { nodes: reader.nodes, root, aliases: reader.aliases })
     }
 
-    /// Whether it reads all that `writer` has written, as Pulsar's broker finds out.
+    /// Returns whether this schema can read all data written with `writer`, by the rules of the Pulsar
+    /// broker.
     ///
     /// # Errors
-    /// When that takes more than is left of `effort`.
+    /// Fails if the comparison exceeds the remaining `budget`.
     pub(crate) fn reads(&self, writer: &Self, effort: &mut Effort) -> Result<bool, TooComplex> {
         reads::reads(self, writer, effort)
     }
@@ -120,7 +121,7 @@ impl Avro {
     }
 }
 
-/// The part of a full name behind its namespace.
+/// Returns a full name without its namespace.
 fn short(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
@@ -133,7 +134,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Depth is bounded by that of the JSON, which its parser bounds.
+    /// Recursion depth is bounded by the JSON parser's nesting limit.
     fn read(&mut self, value: &Value, space: &str) -> Result<Id, String> {
         match value {
             Value::String(name) => self.named(name, space),
@@ -142,12 +143,12 @@ impl Reader {
                     branches.iter().map(|branch| self.read(branch, space)).collect();
                 let branches = branches?;
                 if branches.iter().any(|branch| matches!(self.nodes[*branch].shape, Shape::Union(_))) {
-                    return Err("a union lies directly in another".to_owned());
+                    return Err("a union directly contains another union".to_owned());
                 }
                 Ok(self.add(Shape::Union(branches), BTreeMap::new()))
             }
             Value::Object(said) => self.object(said, space),
-            other => Err(format!("{other} is no schema")),
+            other => Err(format!("{other} is not a schema")),
         }
     }
 
@@ -156,13 +157,13 @@ impl Reader {
             return Ok(self.add(Shape::Primitive(primitive), BTreeMap::new()));
         }
         let known = self.names.get(&full(name, space)).or_else(|| self.names.get(name));
-        known.copied().ok_or_else(|| format!("{name:?} is defined nowhere before it is used"))
+        known.copied().ok_or_else(|| format!("{name:?} is used before it is defined"))
     }
 
     fn object(&mut self, said: &Map<String, Value>, space: &str) -> Result<Id, String> {
         let kind = match said.get("type") {
             Some(Value::String(kind)) => kind.as_str(),
-            // A schema in the place of its name.
+            // `type` holds a nested schema instead of a type name.
             Some(nested) => return self.read(nested, space),
             None => return Err("a schema has no type".to_owned()),
         };
@@ -171,18 +172,18 @@ impl Reader {
             "array" => Shape::Array(self.read(part("items")?, space)?),
             "map" => Shape::Map(self.read(part("values")?, space)?),
             "fixed" => {
-                let size = part("size")?.as_u64().ok_or("the size of a fixed is no number")?;
+                let size = part("size")?.as_u64().ok_or("the size of a fixed type is not a non-negative integer")?;
                 return self.define(said, space, |_, name, _| Ok(Shape::Fixed { name, size }));
             }
             "enum" => {
-                let symbols = part("symbols")?.as_array().ok_or("the symbols of an enum are no list")?;
-                let symbol = |symbol: &Value| symbol.as_str().map(str::to_owned).ok_or("a symbol is no text");
+                let symbols = part("symbols")?.as_array().ok_or("the symbols of an enum are not an array")?;
+                let symbol = |symbol: &Value| symbol.as_str().map(str::to_owned).ok_or("an enum symbol is not a string");
                 let symbols: Vec<String> = symbols.iter().map(symbol).collect::<Result<_, _>>()?;
                 let default = said.get("default").cloned();
                 return self.define(said, space, |_, name, _| Ok(Shape::Enum { name, symbols, default }));
             }
             "record" | "error" => {
-                let fields = part("fields")?.as_array().ok_or("the fields of a record are no list")?;
+                let fields = part("fields")?.as_array().ok_or("the fields of a record are not an array")?;
                 return self.define(said, space, |reader, name, space| {
                     let fields = fields.iter().map(|field| reader.field(field, &name, space));
                     Ok(Shape::Record { fields: fields.collect::<Result<_, String>>()?, name: name.clone() })
@@ -196,7 +197,7 @@ impl Reader {
         Ok(self.add(shape, rest(said)))
     }
 
-    /// Reads a type that has a name, by which it may be used within itself.
+    /// Parses a named type, which may refer to itself by that name.
     fn define(
         &mut self,
         said: &Map<String, Value>,
@@ -204,13 +205,13 @@ impl Reader {
         read: impl FnOnce(&mut Self, String, &str) -> Result<Shape, String>,
     ) -> Result<Id, String> {
         let name = said.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
-        let name = name.ok_or("a record, enum or fixed has no name")?;
+        let name = name.ok_or("a record, enum or fixed type has no name")?;
         let name = full(name, said.get("namespace").and_then(Value::as_str).unwrap_or(space));
         let space = name.rsplit_once('.').map_or("", |(space, _)| space).to_owned();
         for alias in aliases(said) {
             self.aliases.types.insert(full(alias, &space), name.clone());
         }
-        // Its place is taken first.
+        // Reserve the node first, so that the type can refer to itself.
         let id = self.add(Shape::Primitive(Primitive::Null), rest(said));
         if self.names.insert(name.clone(), id).is_some() {
             return Err(format!("{name:?} is defined twice"));
@@ -220,7 +221,7 @@ impl Reader {
     }
 
     fn field(&mut self, value: &Value, record: &str, space: &str) -> Result<Field, String> {
-        let said = value.as_object().ok_or("a field is no object")?;
+        let said = value.as_object().ok_or("a field is not an object")?;
         let name = said.get("name").and_then(Value::as_str).ok_or("a field has no name")?;
         let schema = said.get("type").ok_or_else(|| format!("field {name:?} has no type"))?;
         for alias in aliases(said) {
@@ -249,7 +250,7 @@ fn aliases(said: &Map<String, Value>) -> impl Iterator<Item = &str> {
     said.get("aliases").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// What is said beside that which has a place of its own, or is for people.
+/// Returns the attributes that the graph does not model, excluding documentation.
 fn rest(said: &Map<String, Value>) -> BTreeMap<String, Value> {
     const KNOWN: [&str; 11] = [
         "aliases",

@@ -1,46 +1,47 @@
-//! Two schemas in one: how [`Kind::KeyValue`] is laid out, in bytes for clients and as JSON for the admin interface.
+//! Key/value schemas: the layout of [`Kind::KeyValue`], in binary for clients and as JSON for the admin API.
 //!
-//! Source: Pulsar `KeyValueSchemaInfo`, and what its broker answers.
+//! Source: Pulsar `KeyValueSchemaInfo`, and responses of the Pulsar broker.
 
 use serde_json::{Value, json};
 
 use crate::{Kind, Schema, SchemaError};
 
-/// The schema of the key and that of the value.
+/// Splits a key/value schema into its key schema and its value schema.
 ///
 /// # Errors
-/// When the definition is not two lengths, each with as many bytes behind it; when a kind is not known.
+/// Fails if the definition is not two length-prefixed parts, or if a schema type is unknown.
 pub fn split(schema: &Schema) -> Result<(Schema, Schema), SchemaError> {
     let invalid = |reason: &str| SchemaError::Invalid { kind: Kind::KeyValue, reason: reason.to_owned() };
     let mut rest = schema.data.as_slice();
     let mut part = |which: &str| {
-        let (length, after) = rest.split_first_chunk().ok_or_else(|| invalid("a length is missing"))?;
-        // Without a definition some clients write -1.
+        let (length, after) = rest.split_first_chunk().ok_or_else(|| invalid("a length prefix is missing"))?;
+        // Some clients write -1 for a part that has no definition.
         let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0);
         let (data, after) =
-            after.split_at_checked(length).ok_or_else(|| invalid("a part is shorter than its length"))?;
+            after.split_at_checked(length).ok_or_else(|| invalid("a part is shorter than its length prefix"))?;
         rest = after;
         let kind = match schema.properties.get(&format!("{which}.schema.type")) {
             None => Kind::None,
             Some(name) => serde_json::from_value(Value::from(name.as_str()))
-                .map_err(|_the_name_is_told| invalid(&format!("{name:?} is no kind of schema")))?,
+                .map_err(|_the_name_is_told| invalid(&format!("unknown schema type {name:?}")))?,
         };
         Ok(Schema { kind, data: data.to_owned(), ..Schema::default() })
     };
     Ok((part("key")?, part("value")?))
 }
 
-/// The definition of both, as a client sends it.
+/// Encodes the key and value definitions in the binary form that clients send.
 #[must_use]
 pub fn join(key: &[u8], value: &[u8]) -> Vec<u8> {
     let length = |part: &[u8]| i32::try_from(part.len()).unwrap_or(i32::MAX).to_be_bytes();
     [&length(key), key, &length(value), value].concat()
 }
 
-/// The definition as the admin interface shows it: an object of both, of which each is JSON or empty.
+/// Formats the definition as the admin API shows it: an object with `key` and `value`, each of which is JSON
+/// or empty.
 ///
 /// # Errors
-/// As [`split`].
+/// See [`split`].
 pub fn to_json(schema: &Schema) -> Result<String, SchemaError> {
     let show = |part: &Schema| {
         serde_json::from_slice(&part.data)
@@ -50,14 +51,14 @@ pub fn to_json(schema: &Schema) -> Result<String, SchemaError> {
     Ok(json!({ "key": show(&key), "value": show(&value) }).to_string())
 }
 
-/// The definition that the admin interface is given in that form.
+/// Converts a definition from the admin API's JSON form to the binary form.
 ///
 /// # Errors
-/// When it is not such an object.
+/// Fails if `text` is not a JSON object with `key` and `value`.
 pub fn from_json(text: &str) -> Result<Vec<u8>, SchemaError> {
     let invalid = || SchemaError::Invalid {
         kind: Kind::KeyValue,
-        reason: "it is not {\"key\": …, \"value\": …}".to_owned(),
+        reason: "expected {\"key\": …, \"value\": …}".to_owned(),
     };
     let both: Value = serde_json::from_str(text).map_err(|_the_form_is_told| invalid())?;
     let part = |name: &str| match both.get(name) {
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn both_parts_come_out_as_they_went_in() {
+    fn key_and_value_round_trip() {
         let number = br#"{"type":"record","name":"N","fields":[]}"#;
         let joined = schema(join(number, b""), "JSON", "INT32");
         let (key, value) = split(&joined).unwrap();
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_refused() {
+    fn malformed_definitions_are_rejected() {
         for data in [&b""[..], b"\0\0\0", b"\0\0\0\x05abc", b"\0\0\0\0"] {
             split(&schema(data.to_owned(), "STRING", "STRING")).unwrap_err();
         }

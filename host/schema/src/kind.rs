@@ -1,22 +1,22 @@
-//! What schemas describe.
+//! Pulsar schema types.
 
 use serde::{Deserialize, Serialize};
 
-/// A kind of values. Written as Pulsar's admin interface names it; numbered as its binary protocol does.
+/// A schema type. Serialized with the names of Pulsar's admin API and numbered as in its binary protocol.
 ///
 /// Source: `SchemaType`, and `Schema.Type` of `PulsarApi.proto`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[expect(missing_docs, reason = "they say what they are")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Kind {
-    /// Bytes that only clients understand: as good as no schema.
+    /// Opaque bytes, equivalent to having no schema.
     #[default]
     #[serde(alias = "BYTES")]
     None = 0,
     String = 1,
-    /// JSON, defined in Avro's form.
+    /// JSON, defined by an Avro schema.
     Json = 2,
-    /// Protocol Buffers, defined in Avro's form.
+    /// Protocol Buffers, defined by an Avro schema.
     Protobuf = 3,
     Avro = 4,
     Boolean = 5,
@@ -29,17 +29,17 @@ pub enum Kind {
     Date = 12,
     Time = 13,
     Timestamp = 14,
-    /// A key and a value, each with a schema of its own.
+    /// A key and a value, each with its own schema.
     KeyValue = 15,
     Instant = 16,
     LocalDate = 17,
     LocalTime = 18,
     LocalDateTime = 19,
-    /// Protocol Buffers, defined by their own descriptors.
+    /// Protocol Buffers, defined by native descriptors.
     ProtobufNative = 20,
-    /// A consumer's, who takes the topic's whatever it is.
+    /// Used by consumers that accept whichever schema the topic has.
     AutoConsume = 21,
-    /// Kept by a registry that is not ours.
+    /// Managed by an external schema registry.
     External = 22,
 }
 
@@ -70,19 +70,19 @@ const ALL: [Kind; 23] = [
 ];
 
 impl Kind {
-    /// The kind of that number; `None` if there is none.
+    /// Returns the type with this binary protocol number, or `None` if the number is unknown.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
         usize::try_from(number).ok().and_then(|number| ALL.get(number)).copied()
     }
 
-    /// Its number in the binary protocol.
+    /// Returns the type's number in the binary protocol.
     #[must_use]
     pub fn number(self) -> i32 {
         self as i32
     }
 
-    /// Whether it is defined in Avro's form.
+    /// Returns whether definitions of this type are Avro schemas.
     pub(crate) fn is_in_avro(self) -> bool {
         matches!(self, Self::Avro | Self::Json | Self::Protobuf)
     }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_its_number_and_name() {
+    fn numbers_and_names_match_pulsar() {
         for (number, kind) in (0..).zip(ALL) {
             assert_eq!((kind.number(), Kind::from_number(number)), (number, Some(kind)));
         }

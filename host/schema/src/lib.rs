@@ -1,15 +1,16 @@
-//! Schemas of topics: which are well formed, which are the same, and whether a topic that has some takes one more.
+//! Topic schemas: validation, equality and compatibility checks.
 //!
-//! Texts and bytes only: no topic, no disk, no protocol. The rules are those of Pulsar's broker, so that clients that
-//! move here from there are refused, and taken, as before.
+//! This crate works on text and bytes only and knows nothing about topics, storage or protocols. It follows
+//! the rules of the Pulsar broker, so clients that migrate from Pulsar have the same schemas accepted and
+//! rejected.
 //!
-//! | file | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`kind`] | what schemas describe, by Pulsar's names and numbers |
-//! | [`rules`] | whether a topic takes a schema |
-//! | `parsed` | a schema beside what its definition says |
-//! | `avro` | schemas in Avro's form, and whether one reads what another has written |
-//! | [`key_value`] | two schemas in one |
+//! | [`kind`] | Schema types, with Pulsar's names and numbers |
+//! | [`compatibility`] | Validation and compatibility checks |
+//! | `parsed` | A schema with its lazily parsed definition |
+//! | `avro` | Avro schema parsing and resolution |
+//! | [`key_value`] | Layout of key/value schemas |
 
 mod avro;
 pub mod key_value;
@@ -24,20 +25,22 @@ use serde::{Deserialize, Serialize};
 pub use kind::Kind;
 pub use rules::{Compatibility, SchemaError};
 
-/// What the messages of a topic look like, as a client says it.
+/// The schema of a topic's messages, as declared by a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
-    /// What kind of values.
+    /// The schema type.
     pub kind: Kind,
-    /// The definition, for kinds that have one; of [`Kind::Avro`], [`Kind::Json`] and [`Kind::Protobuf`] in Avro's form.
+    /// The definition, for types that have one. It is an Avro schema for [`SchemaType::Avro`],
+    /// [`SchemaType::Json`] and [`SchemaType::Protobuf`].
     #[serde(with = "definition")]
     pub data: Vec<u8>,
-    /// What clients note beside it.
+    /// Properties that the client attached to the schema.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
 }
 
-/// Definitions are text nearly always, and are written so.
+/// Serializes a definition as a string if it is valid UTF-8, which is nearly always the case, and as bytes
+/// otherwise.
 mod definition {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

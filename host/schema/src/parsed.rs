@@ -1,4 +1,4 @@
-//! A schema beside what its definition says.
+//! Lazily parsed schema definitions.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::avro::Avro;
 use crate::{Schema, SchemaError, key_value};
 
-/// A schema whose definition is read when that is needed, and once, however many it is compared with.
+/// A schema whose definition is parsed on first use, and only once for any number of comparisons.
 pub(crate) struct Parsed<'a> {
     pub(crate) schema: Cow<'a, Schema>,
     avro: OnceCell<Result<Avro, SchemaError>>,
@@ -16,7 +16,7 @@ pub(crate) struct Parsed<'a> {
     parts: OnceCell<Result<Box<Parts>, SchemaError>>,
 }
 
-/// The key's and the value's.
+/// The key schema and the value schema.
 type Parts = (Parsed<'static>, Parsed<'static>);
 
 impl<'a> Parsed<'a> {
@@ -24,7 +24,7 @@ impl<'a> Parsed<'a> {
         Self { schema, avro: OnceCell::new(), json: OnceCell::new(), parts: OnceCell::new() }
     }
 
-    /// What it says in Avro's form.
+    /// Returns the definition parsed as an Avro schema.
     pub(crate) fn avro(&self) -> Result<&Avro, SchemaError> {
         let parse = || {
             let invalid = |reason| SchemaError::Invalid { kind: self.schema.kind, reason };
@@ -33,13 +33,13 @@ impl<'a> Parsed<'a> {
         self.avro.get_or_init(parse).as_ref().map_err(Clone::clone)
     }
 
-    /// A member of its definition, if that is a JSON object.
+    /// Returns a member of the definition, if the definition is a JSON object.
     pub(crate) fn member(&self, name: &str) -> Option<&Value> {
         let parse = || serde_json::from_slice(&self.schema.data).ok();
         self.json.get_or_init(parse).as_ref()?.get(name)
     }
 
-    /// Those of a key and a value.
+    /// Returns the key schema and the value schema of a key/value schema.
     pub(crate) fn parts(&self) -> Result<&Parts, SchemaError> {
         let split = || {
             let (key, value) = key_value::split(&self.schema)?;

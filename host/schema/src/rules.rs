@@ -1,6 +1,6 @@
-//! Whether a topic takes a schema.
+//! Schema validation and compatibility checks.
 //!
-//! Source: Pulsar `SchemaRegistryServiceImpl` and the checks of its kinds.
+//! Source: Pulsar `SchemaRegistryServiceImpl` and its compatibility checks for each schema type.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,26 +8,26 @@ use crate::avro::{Avro, Effort};
 use crate::parsed::Parsed;
 use crate::{Kind, Schema};
 
-/// What a new schema has to have in common with those that a topic has.
+/// Schema compatibility strategy: how a new schema must relate to the topic's existing schemas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Compatibility {
-    /// There is only ever one.
+    /// No schema change is allowed.
     AlwaysIncompatible,
-    /// Nothing, not even its kind.
+    /// Any change is allowed, including a change of schema type.
     AlwaysCompatible,
-    /// It reads what the latest has written.
+    /// The new schema can read data written with the latest schema.
     Backward,
-    /// The latest reads what it writes.
+    /// The latest schema can read data written with the new schema.
     Forward,
-    /// Both. Pulsar's default.
+    /// Both `Backward` and `Forward`. This is Pulsar's default.
     #[default]
     Full,
-    /// As `Backward`, with all of them.
+    /// `Backward`, checked against all existing schemas.
     BackwardTransitive,
-    /// As `Forward`, with all of them.
+    /// `Forward`, checked against all existing schemas.
     ForwardTransitive,
-    /// As `Full`, with all of them.
+    /// `Full`, checked against all existing schemas.
     FullTransitive,
 }
 
@@ -37,18 +37,18 @@ impl std::fmt::Display for Compatibility {
     }
 }
 
-/// Why a schema is not taken.
+/// The reason why a schema is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
-    /// Its definition is none.
+    /// The definition is malformed.
     #[error("invalid definition of a {kind} schema: {reason}")]
     Invalid {
-        /// What it should define.
+        /// The declared schema type.
         kind: Kind,
-        /// What is wrong with it.
+        /// The problem with the definition.
         reason: String,
     },
-    /// The topic has schemas that it does not go with.
+    /// The schema is incompatible with the topic's existing schemas.
     #[error("incompatible schema: {0}")]
     Incompatible(String),
 }
@@ -66,10 +66,10 @@ impl Compatibility {
         matches!(self, Self::Forward | Self::ForwardTransitive | Self::Full | Self::FullTransitive)
     }
 
-    /// Checks one that a producer brings against those that the topic has, oldest first.
+    /// Checks a producer's schema against the topic's schemas, which are given oldest first.
     ///
     /// # Errors
-    /// When it does not go with them.
+    /// Fails if the new schema is incompatible with them.
     pub fn check(self, known: &[&Schema], new: &Schema) -> Result<(), SchemaError> {
         let compared = match known.split_last() {
             None => return Ok(()),
@@ -81,10 +81,10 @@ impl Compatibility {
         compared.iter().rev().try_for_each(|old| self.check_one(&Parsed::from(*old), &new, &mut effort))
     }
 
-    /// Checks one that a consumer brings, who only reads.
+    /// Checks a consumer's schema, which is used only for reading.
     ///
     /// # Errors
-    /// When it does not read what the topic's schemas have written.
+    /// Fails if it cannot read data written with the topic's schemas.
     pub fn check_reader(self, known: &[&Schema], reader: &Schema) -> Result<(), SchemaError> {
         match self {
             Self::Backward | Self::Forward | Self::Full | Self::ForwardTransitive => {
@@ -97,14 +97,14 @@ impl Compatibility {
     fn check_one(self, old: &Parsed<'_>, new: &Parsed<'_>, effort: &mut Effort) -> Result<(), SchemaError> {
         let kind = new.schema.kind;
         if old.schema.kind != kind {
-            let reason = format!("the topic's is of type {}, this one of type {kind}", old.schema.kind);
+            let reason = format!("the topic's schema is of type {}, but this schema is of type {kind}", old.schema.kind);
             return Err(SchemaError::Incompatible(reason));
         }
         if old.schema.data == new.schema.data {
             return Ok(());
         }
         if self == Self::AlwaysIncompatible {
-            let reason = "the topic has one, and takes no other (ALWAYS_INCOMPATIBLE)";
+            let reason = "the topic already has a schema and allows no changes (ALWAYS_INCOMPATIBLE)";
             return Err(SchemaError::Incompatible(reason.to_owned()));
         }
         match kind {
@@ -116,7 +116,7 @@ impl Compatibility {
                 if old == new {
                     return Ok(());
                 }
-                let reason = format!("the topic's root message is {old}, this one's {new}");
+                let reason = format!("the root message of the topic's schema is {old}, but that of this schema is {new}");
                 Err(SchemaError::Incompatible(reason))
             }
             Kind::KeyValue => {
@@ -135,53 +135,54 @@ impl Compatibility {
             reads.map_err(|too_complex| SchemaError::Incompatible(too_complex.to_string()))
         };
         if self.new_reads_old() && !reads(new, old)? {
-            return refuse("it cannot read what the topic's has written");
+            return refuse("this schema cannot read data written with the topic's schema");
         }
         if self.old_reads_new() && !reads(old, new)? {
-            return refuse("the topic's cannot read what it writes");
+            return refuse("the topic's schema cannot read data written with this schema");
         }
         Ok(())
     }
 }
 
 impl Schema {
-    /// Whether its definition is one.
+    /// Validates the definition.
     ///
     /// # Errors
-    /// With what is wrong with it.
+    /// Returns the problem with the definition.
     pub fn validate(&self) -> Result<(), SchemaError> {
         let invalid = |reason: String| Err(SchemaError::Invalid { kind: self.kind, reason });
         let parsed = Parsed::from(self);
         match self.kind {
             Kind::Json if is_old_json(&parsed) => Ok(()),
-            Kind::Avro if parsed.avro()?.is_union() => invalid("a union is not taken".to_owned()),
+            Kind::Avro if parsed.avro()?.is_union() => invalid("a top-level union is not supported".to_owned()),
             Kind::Avro | Kind::Json | Kind::Protobuf => {
                 parsed.avro()?;
                 Ok(())
             }
             Kind::ProtobufNative if root_message(&parsed).is_none() => {
-                invalid("it names no rootMessageTypeName".to_owned())
+                invalid("rootMessageTypeName is missing".to_owned())
             }
             Kind::KeyValue => {
                 let (key, value) = parsed.parts()?;
                 key.schema.validate()?;
                 value.schema.validate()
             }
-            Kind::AutoConsume => invalid("it is for consumers alone".to_owned()),
+            Kind::AutoConsume => invalid("only consumers can use this schema type".to_owned()),
             Kind::None | Kind::ProtobufNative | Kind::External => Ok(()),
-            // Some clients describe these, too, and Python's says `null`; it means nothing.
+            // Some clients send a definition for primitive types too, and the Python client sends `null`.
+            // Both are ignored.
             _ if self.data.is_empty() || self.data == b"null" || parsed.avro().is_ok() => Ok(()),
-            _ => invalid("it needs none, and has one".to_owned()),
+            _ => invalid("this schema type must not have a definition".to_owned()),
         }
     }
 
-    /// Whether it says the same: the order of members, and what is for people, aside.
+    /// Returns whether two schemas are equivalent, ignoring the order of JSON members and documentation.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.find_in([other]).is_some()
     }
 
-    /// The place of the first that says the same. One that is written as this one is counts before others.
+    /// Returns the index of the first equivalent schema in `known`. A byte-identical schema takes precedence.
     #[must_use]
     pub fn find_in<'a>(&self, known: impl IntoIterator<Item = &'a Self, IntoIter: Clone>) -> Option<usize> {
         let mut known = known.into_iter();
@@ -199,17 +200,17 @@ impl Schema {
     }
 }
 
-/// Clients older than Pulsar 2.1 define JSON by JSON Schema.
+/// Clients older than Pulsar 2.1 define JSON schemas with JSON Schema.
 fn is_old_json(schema: &Parsed<'_>) -> bool {
     schema.avro().is_err() && schema.member("id").is_some()
 }
 
-/// Such a definition and one in Avro's form go together in any case.
+/// A legacy JSON Schema definition is always compatible with an Avro definition.
 fn check_old_json(old: &Parsed<'_>, new: &Parsed<'_>) -> Result<(), SchemaError> {
     if old.avro().is_ok() || new.avro().is_ok() || old.member("id") == new.member("id") {
         return Ok(());
     }
-    Err(SchemaError::Incompatible("it has another id than the topic's".to_owned()))
+    Err(SchemaError::Incompatible("the id of this schema differs from that of the topic's schema".to_owned()))
 }
 
 fn root_message<'a>(schema: &'a Parsed<'_>) -> Option<&'a str> {
@@ -238,10 +239,10 @@ mod tests {
     }
 
     #[test]
-    fn who_has_to_read_whom_is_what_it_says() {
+    fn strategy_determines_the_direction_of_the_check() {
         use Compatibility::*;
         let (few, many, empty) = (record(AMOUNT), record(MORE), record(""));
-        // Who knows fewer fields reads what has more.
+        // A schema with fewer fields can read data written with more fields.
         for (compatibility, to_fewer, to_more) in [
             (AlwaysCompatible, true, true),
             (AlwaysIncompatible, false, false),
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_has_to_read_the_latest() {
+    fn consumer_schema_must_read_the_latest_schema() {
         let (few, many) = (record(AMOUNT), record(MORE));
         for compatibility in [Compatibility::Full, Compatibility::Forward, Compatibility::Backward] {
             compatibility.check_reader(&[&many], &few).unwrap();
@@ -270,13 +271,13 @@ mod tests {
     }
 
     #[test]
-    fn kinds_do_not_mix() {
+    fn different_schema_types_are_incompatible() {
         check(Compatibility::Full, &[&record(AMOUNT)], &schema(Kind::String, ""), false);
         check(Compatibility::Full, &[&schema(Kind::Int8, "")], &schema(Kind::Int8, ""), true);
     }
 
     #[test]
-    fn keys_and_values_are_checked_each() {
+    fn key_and_value_are_checked_separately() {
         let pair = |key: &Schema, value: &Schema| Schema {
             kind: Kind::KeyValue,
             data: key_value::join(&key.data, &value.data),
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn protocol_buffers_keep_their_root() {
+    fn protobuf_native_root_message_must_not_change() {
         let of = |root: &str| schema(Kind::ProtobufNative, &format!(r#"{{"rootMessageTypeName":"{root}"}}"#));
         let changed =
             schema(Kind::ProtobufNative, r#"{"rootMessageTypeName":"a.B","fileDescriptorSet":"x"}"#);
@@ -304,13 +305,13 @@ mod tests {
     }
 
     #[test]
-    fn definitions_that_are_none_say_why() {
+    fn invalid_definitions_report_the_cause() {
         for (bad, because) in [
-            (schema(Kind::Avro, "{"), "no JSON"),
-            (schema(Kind::Avro, r#"["int","string"]"#), "a union"),
+            (schema(Kind::Avro, "{"), "invalid JSON"),
+            (schema(Kind::Avro, r#"["int","string"]"#), "top-level union"),
             (schema(Kind::Json, r#"{"type":"record","name":"R"}"#), "has no fields"),
-            (schema(Kind::String, "abc"), "needs none"),
-            (schema(Kind::AutoConsume, ""), "consumers alone"),
+            (schema(Kind::String, "abc"), "must not have a definition"),
+            (schema(Kind::AutoConsume, ""), "only consumers"),
         ] {
             let error = bad.validate().unwrap_err().to_string();
             assert!(error.contains(because), "{error}");
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_may_be_written_in_another_way() {
+    fn equivalence_ignores_member_order_and_docs() {
         let one = record(AMOUNT);
         let other = r#"{ "fields": [{"type": {"type":"int"}, "name": "amount", "doc": "how much"}], "name": "R", "type": "record" }"#;
         assert!(one.is_same(&schema(Kind::Json, other)));

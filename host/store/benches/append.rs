@@ -1,11 +1,12 @@
-//! Appends through the store beside a bare file with the same syncs, in one run: what the engine costs.
+//! Append benchmark: the store compared with a plain file that is synced equally often, to measure the
+//! engine's overhead.
 //!
-//! As many messages are under way as a stock client has, one by one or in batches of a hundred: for each that is
-//! acknowledged comes the next. The file is written, and synced once, for as many; in one row that is each
-//! message alone. Turns of both follow each other, so that a disk that changes its speed changes it for both;
-//! the ratio is the median of the ratios of neighbouring turns.
+//! The number of in-flight messages matches a default client, sent individually or in batches of 100. Each
+//! acknowledgement triggers the next append. The plain file gets one write and one sync for the same number
+//! of messages; in one row that is a single message. Rounds alternate between the two, so a change in disk
+//! speed affects both. The reported ratio is the median of the ratios of adjacent rounds.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held.
+//! Run with `make bench`. Exits with 1 if a target is missed.
 
 use std::error::Error;
 use std::fs::File;
@@ -18,34 +19,34 @@ use bytes::Bytes;
 use crossbeam_channel::unbounded;
 use weir_store::{Options, Store, TopicId};
 
-/// weir's own.
+/// The allocator that weir uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// An entry's bytes, and how many messages it holds.
+/// One benchmark case: an entry size and the number of messages per entry.
 struct Kind {
     name: &'static str,
     bytes: usize,
     messages: usize,
-    /// Messages under way.
+    /// Number of in-flight messages.
     pending: usize,
-    /// The least of a bare file's rate that a durable append is to have.
+    /// Minimum throughput of durable appends, as a fraction of the plain file's throughput.
     bar: Option<f64>,
 }
 
 const KINDS: [Kind; 5] = [
-    Kind { name: "1 KiB, alone", bytes: 1024, messages: 1, pending: 1, bar: Some(0.25) },
+    Kind { name: "1 KiB, serial", bytes: 1024, messages: 1, pending: 1, bar: Some(0.25) },
     Kind { name: "100 B", bytes: 100, messages: 1, pending: PENDING, bar: None },
     Kind { name: "1 KiB", bytes: 1024, messages: 1, pending: PENDING, bar: Some(0.25) },
-    Kind { name: "100 of 100 B", bytes: 100 * 100, messages: 100, pending: PENDING, bar: Some(0.5) },
-    Kind { name: "100 of 1 KiB", bytes: 100 * 1024, messages: 100, pending: PENDING, bar: Some(0.5) },
+    Kind { name: "100 x 100 B", bytes: 100 * 100, messages: 100, pending: PENDING, bar: Some(0.5) },
+    Kind { name: "100 x 1 KiB", bytes: 100 * 1024, messages: 100, pending: PENDING, bar: Some(0.5) },
 ];
 
-/// Messages under way: what a stock client lets wait for receipts.
+/// Number of in-flight messages: a default client's limit on pending messages.
 const PENDING: usize = 1000;
 
 const TURNS: usize = 7;
-/// Each takes about so long.
+/// Approximate duration of one round.
 const TURN: Duration = Duration::from_millis(150);
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -54,8 +55,8 @@ fn main() -> Result<ExitCode, Failure> {
     let mut out = io::stdout();
     writeln!(
         out,
-        "{:>14} {:>8} {:>14} {:>14} {:>7}  bar",
-        "entries", "synced", "store/s", "bare file/s", "ratio"
+        "{:>14} {:>8} {:>14} {:>14} {:>7}  target",
+        "entries", "synced", "store/s", "plain file/s", "ratio"
     )?;
     let mut held = true;
     for synced in [true, false] {
@@ -63,7 +64,7 @@ fn main() -> Result<ExitCode, Failure> {
             let [store, bare, ratio] = measure(&kind, synced)?;
             let bar = kind.bar.filter(|_| synced).map(|bar| {
                 held &= ratio >= bar;
-                format!("{bar}x {}", if ratio >= bar { "held" } else { "NOT HELD" })
+                format!("{bar}x {}", if ratio >= bar { "met" } else { "NOT MET" })
             });
             let (name, bar) = (kind.name, bar.unwrap_or_default());
             writeln!(out, "{name:>14} {synced:>8} {store:>14.0} {bare:>14.0} {ratio:>6.2}x  {bar}")?;
@@ -72,7 +73,7 @@ fn main() -> Result<ExitCode, Failure> {
     Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Entries a second through the store and into a bare file, and the ratio of both.
+/// Returns entries per second for the store and for a plain file, and their ratio.
 fn measure(kind: &Kind, synced: bool) -> Result<[f64; 3], Failure> {
     let folder = tempfile::tempdir()?;
     let options = Options { sync_appends: synced, ..Options::default() };
@@ -94,7 +95,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Bytes that do not compress to nothing.
+/// Returns pseudo-random, incompressible bytes.
 fn pattern(size: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_u32;
     let next = || {
@@ -104,7 +105,7 @@ fn pattern(size: usize) -> Vec<u8> {
     std::iter::repeat_with(next).take(size).collect()
 }
 
-/// Writes as many at once as are under way there; entries a second.
+/// Writes `pending` entries at a time to a plain file. Returns entries per second.
 fn bare_file(folder: &Path, payload: &[u8], pending: usize, synced: bool) -> Result<f64, Failure> {
     let mut file = File::create(folder.join("bare"))?;
     let mut buffer = Vec::with_capacity(payload.len() * pending);
@@ -121,7 +122,7 @@ fn bare_file(folder: &Path, payload: &[u8], pending: usize, synced: bool) -> Res
     Ok(written as f64 / begin.elapsed().as_secs_f64())
 }
 
-/// Sends the next one for each that is acknowledged, as a client does; entries a second.
+/// Appends a new entry for each acknowledged one, as a client does. Returns entries per second.
 fn through_store(store: &Store, payload: &Bytes, pending: usize) -> Result<f64, Failure> {
     let log = store.entries();
     let (sender, answers) = unbounded();
@@ -129,7 +130,7 @@ fn through_store(store: &Store, payload: &Bytes, pending: usize) -> Result<f64, 
     loop {
         while under_way < pending && begin.elapsed() < TURN {
             let sender = sender.clone();
-            // The receiver is there until all are answered.
+            // The receiver lives until all appends have completed.
             let done = Box::new(move |answer| drop(sender.send(answer)));
             log.append(TopicId(1), payload.clone(), 1, done);
             under_way += 1;

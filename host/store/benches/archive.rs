@@ -1,12 +1,12 @@
-//! Ledgers on their way to an object store, and back: beside plain copies and reads of the same bytes, from the same
-//! disk and the same server, in one run.
+//! Offload benchmark: offloading ledgers to an object store and reading them back, compared in one run with
+//! plain copies and reads of the same bytes on the same disk and server.
 //!
-//! Entries are batches of a hundred events as text. Who catches up reads what nobody has in memory: before each read the
-//! system is told to forget the files, for both. A plain copy is synced, or acknowledged by the server; an offload is
-//! that and reads its object back, too. The server has its files in memory, and processors when nobody else wants
-//! them: elsewhere it has a machine of its own.
+//! Entries are batches of 100 text events. Catch-up reads are cold: in both cases the files are evicted from
+//! the page cache before each read. A plain copy is synced, or acknowledged by the server. An offload does
+//! the same and also reads its object back. The S3 server keeps its files in memory and uses only idle CPU
+//! time, because in production it runs on a separate machine.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held.
+//! Run with `make bench`. Exits with 1 if a target is missed.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -34,44 +34,44 @@ use tokio::runtime::Runtime;
 use weir_store::{OffloadOptions, Options, Position, Store, StoredEntry, TopicId};
 use weir_tests::s3::{BUCKET, KEY, S3, SECRET};
 
-/// weir's own.
+/// The allocator that weir uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TOPIC: TopicId = TopicId(1);
 
-/// Entries of a ledger: some 35 MB, the same in each.
+/// Entries per ledger, about 35 MB. All ledgers have the same content.
 const ENTRIES: u64 = 4096;
 const LEDGERS: u64 = 12;
-/// How many are offloaded, and read from there, with nobody else about.
+/// Number of ledgers that are offloaded and read back with no other load.
 const TIMED: usize = 6;
-/// How many are offloaded while somebody publishes, one after the other: a second or more, as one percentile of a few appends
-/// would say nothing.
+/// Number of ledgers offloaded in sequence while a producer publishes. This takes at least a second, because
+/// a percentile of only a few appends is meaningless.
 const BESIDE: usize = 5;
-/// How often that is done.
+/// Number of rounds of offloading under publish load.
 const TURNS: usize = 4;
 
-/// What one read takes.
+/// Size of one read, in bytes.
 const READ: usize = 1 << 20;
 
-/// The least of plain reads and copies that weir is to have …
+/// Minimum throughput of reads and offloads, as a fraction of plain reads and copies.
 const READ_BAR: Bar = Bar::Least(0.5);
 const OFFLOAD_BAR: Bar = Bar::Least(0.7);
-/// … and by how much an offload may slow publishing down: the 99th percentile of a durable append.
+/// Maximum slowdown that an offload may cause in the p99 latency of durable appends.
 const BESIDE_BAR: Bar = Bar::Most(1.5);
 
-/// Between two of those appends.
+/// Interval between those appends.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// An offload leaves the machine to appends, if there was one within a second.
+/// Time to wait for throttling to end: an offload is throttled for one second after an append.
 const QUIET: Duration = Duration::from_millis(1100);
 
-/// Whoever takes less than so much of a processor has come to rest.
+/// The process counts as idle below this fraction of one CPU.
 const AT_REST: f64 = 0.05;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Where bytes may go, as a plain copy has it.
+/// Destination of the baseline's plain copies.
 trait Plain {
     fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure>;
     fn get(&self, name: &str) -> Result<usize, Failure>;
@@ -91,14 +91,14 @@ impl Plain for Folder {
     }
 }
 
-/// Requests with nothing around them but a signature.
+/// Minimal S3 client that only signs and sends requests.
 struct Server {
     signer: Box<dyn Signer>,
     runtime: Runtime,
     client: Client,
 }
 
-/// For a signature no request is made.
+/// HTTP connector for the signer, which never sends a request.
 #[derive(Debug)]
 struct NoRequests;
 
@@ -111,7 +111,7 @@ impl HttpConnector for NoRequests {
 #[async_trait]
 impl HttpService for NoRequests {
     async fn call(&self, _: HttpRequest) -> Result<HttpResponse, HttpError> {
-        Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other("no request is made")))
+        Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other("the signer must not send requests")))
     }
 }
 
@@ -155,14 +155,14 @@ fn read_file(path: &Path) -> Result<usize, Failure> {
     }
 }
 
-/// Has the system forget what it holds of the files of a folder.
+/// Evicts all files under a directory from the page cache.
 fn forget(folder: &Path) -> Result<(), Failure> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
             forget(&path)?;
         } else if let Ok(file) = File::open(&path) {
-            // What is not on disk yet is kept.
+            // Dirty pages cannot be evicted.
             file.sync_all()?;
             fadvise(&file, 0, None, Advice::DontNeed)?;
         }
@@ -170,7 +170,7 @@ fn forget(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Batches of a hundred events.
+/// Generates batches of 100 events.
 fn batches() -> Vec<Bytes> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut event = || {
@@ -185,11 +185,12 @@ fn batches() -> Vec<Bytes> {
     (0..64).map(|_| (0..100).map(|_| event()).collect::<String>().into()).collect()
 }
 
-/// Appends so many; all are durable then.
+/// Appends `count` entries and waits until all are durable.
 fn append(store: &Store, entries: &[Bytes], count: u64) -> Result<(), Failure> {
     let log = store.entries();
     for group in 0..count.div_ceil(1000) {
-        // It sleeps at once, as a client at its socket does; crossbeam's would yield the processor first.
+        // The std channel blocks immediately, like a client on a socket. Crossbeam's would yield the CPU
+        // first.
         let (sender, answers) = mpsc::channel();
         let (first, group) = (group * 1000, (count - group * 1000).min(1000));
         for entry in entries.iter().cycle().skip(first as usize).take(group as usize) {
@@ -203,7 +204,7 @@ fn append(store: &Store, entries: &[Bytes], count: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a ledger as a consumer that catches up does; how many bytes of entries.
+/// Reads a ledger like a consumer that is catching up. Returns the total size of the entries in bytes.
 fn read_ledger(store: &Store, ledger: u64) -> Result<usize, Failure> {
     let (log, mut from, mut read) = (store.entries(), Position { ledger, entry: 0 }, 0);
     while from.entry < ENTRIES {
@@ -222,7 +223,7 @@ fn read_ledger(store: &Store, ledger: u64) -> Result<usize, Failure> {
     Ok(read)
 }
 
-/// Waits until nobody publishes any more, and the engine has sorted what was appended.
+/// Waits until publishing has stopped and the engine has finished flushing and compacting.
 fn settle() -> Result<(), Failure> {
     let taken = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
     loop {
@@ -245,7 +246,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// The 99th percentile of durable appends, one after the other, until `enough`; in milliseconds.
+/// Makes sequential durable appends until `stop` is set. Returns their p99 latency in milliseconds.
 fn publish(store: &Store, entry: &Bytes, enough: &AtomicBool) -> Result<f64, Failure> {
     let mut times = Vec::new();
     while times.is_empty() || !enough.load(Ordering::Relaxed) {
@@ -258,26 +259,26 @@ fn publish(store: &Store, entry: &Bytes, enough: &AtomicBool) -> Result<f64, Fai
     Ok(times[times.len() * 99 / 100])
 }
 
-/// Has somebody publish meanwhile; the 99th percentile of that.
+/// Runs `work` while another thread publishes. Returns the p99 publish latency.
 fn beside(store: &Store, entry: &Bytes, work: impl FnOnce() -> Result<(), Failure>) -> Result<f64, Failure> {
     let enough = AtomicBool::new(false);
     thread::scope(|scope| {
         let publishing = scope.spawn(|| publish(store, entry, &enough));
         let done = work();
         enough.store(true, Ordering::Relaxed);
-        let tail = publishing.join().expect("publishing goes on");
+        let tail = publishing.join().expect("the publishing thread does not panic");
         done.and(tail)
     })
 }
 
-/// What a ratio is held to.
+/// Limit that a ratio must meet.
 #[derive(Clone, Copy)]
 enum Bar {
     Least(f64),
     Most(f64),
 }
 
-/// What is printed, and whether all bars were held.
+/// Prints the result rows and tracks whether all targets were met.
 struct Table(bool);
 
 impl Table {
@@ -287,14 +288,15 @@ impl Table {
             Bar::Most(bar) => (ratio <= bar, bar),
         };
         self.0 &= is_held;
-        let said = if is_held { "held" } else { "NOT HELD" };
+        let said = if is_held { "met" } else { "NOT MET" };
         let line = format!("{what:<38}{weir:>10.1}{plain:>10.1} {unit:<5}{ratio:>7.2}x  {bar}x {said}\n");
-        // Whoever reads it may have gone.
+        // The reader may have closed stdout.
         let _ = io::stdout().write_all(line.as_bytes());
     }
 }
 
-/// Offloads ledgers, has them read from there, and does the same by plain means. All of that lies in `files`.
+/// Offloads ledgers and reads them back, then does the same with plain copies. The backend stores both under
+/// `files`.
 fn measure(
     table: &mut Table,
     name: &str,
@@ -330,7 +332,7 @@ fn measure(
         forget(files)?;
         let (read, back) = timed(|| read_ledger(&store, ledger))?;
         let (_, got) = timed(|| plain.get(&format!("plain-{ledger}")))?;
-        assert_eq!(read, whole.len(), "all of it comes back");
+        assert_eq!(read, whole.len(), "the whole ledger is read back");
         times.push([offloaded, copied, back, got]);
     }
     for ledgers in crowded.chunks_exact(BESIDE) {
@@ -351,12 +353,13 @@ fn measure(
     table.row(&format!("catch up from {name}"), [rate(2), rate(3)], "MB/s", ratio(2, 3), READ_BAR);
     let tail = |nth: usize| median(tails.iter().map(|tails| tails[nth]).collect());
     let slower = median(tails.iter().map(|[busy, quiet, _]| busy / quiet).collect());
-    table.row(&format!("publish, p99, beside {name}"), [tail(0), tail(1)], "ms", slower, BESIDE_BAR);
-    writeln!(io::stdout(), "{:<38}{:>10.1}{:>10} MB/s", "  the offload meanwhile", tail(2), "")?;
+    table.row(&format!("publish p99, offload to {name}"), [tail(0), tail(1)], "ms", slower, BESIDE_BAR);
+    writeln!(io::stdout(), "{:<38}{:>10.1}{:>10} MB/s", "  concurrent offload", tail(2), "")?;
     Ok(())
 }
 
-/// Catching up from local disk, beside a file with the same bytes. The engine has the last ledgers in memory.
+/// Compares catch-up reads from local disk with reading a file of the same bytes. The engine holds the most
+/// recent ledgers in memory.
 fn local(table: &mut Table) -> Result<(), Failure> {
     let folder = tempfile::tempdir()?;
     let options = Options { max_entries_per_ledger: ENTRIES, sync_appends: false };
@@ -370,7 +373,7 @@ fn local(table: &mut Table) -> Result<(), Failure> {
         forget(folder.path())?;
         let (read, time) = timed(|| read_ledger(&store, ledger.ledger))?;
         let (plain, plain_time) = timed(|| read_file(&path))?;
-        assert_eq!(read, plain, "the same bytes");
+        assert_eq!(read, plain, "both reads return the same number of bytes");
         store_times.push(time);
         plain_times.push(plain_time);
     }
@@ -381,14 +384,14 @@ fn local(table: &mut Table) -> Result<(), Failure> {
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> Result<ExitCode, Failure> {
-    println!("{:<38}{:>10}{:>10} {:<5}{:>8}  bar", "", "weir", "plain", "", "ratio");
+    println!("{:<38}{:>10}{:>10} {:<5}{:>8}  target", "", "weir", "plain", "", "ratio");
     let mut table = Table(true);
     local(&mut table)?;
     let folder = tempfile::tempdir()?;
     let to = folder.path().join("objects").display().to_string();
-    measure(&mut table, "a folder", &to, &[], &Folder(folder.path().to_owned()), folder.path())?;
+    measure(&mut table, "a directory", &to, &[], &Folder(folder.path().to_owned()), folder.path())?;
     let memory = tempfile::tempdir_in("/dev/shm")?;
     if let Some(s3) = S3::start(memory.path()) {
         s3.stand_back();

@@ -1,5 +1,6 @@
-//! What packing a ledger's blocks costs and saves, by kind of data, and how large blocks should be: the figures
-//! behind the default in `object`. One pass over the same entries for each, medians of seven turns.
+//! Object format benchmark: the cost and savings of block compression for each kind of data, and the effect
+//! of block size. The defaults in `object` are based on these results. Each codec processes the same entries,
+//! and the results are medians of seven rounds.
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -8,7 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use weir_store::object::{Compression, Head, Index, Source, Writer, verify};
 
-/// weir's own.
+/// The allocator that weir uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -17,7 +18,7 @@ const TURNS: usize = 7;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Xorshift.
+/// Xorshift random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -33,7 +34,7 @@ impl Dice {
     }
 }
 
-/// An event as services send them, of some 200 bytes.
+/// Generates a typical service event of about 200 bytes.
 fn event(dice: &mut Dice) -> String {
     format!(
         "{{\"id\":\"{:016x}\",\"time\":\"2026-11-{:02}T{:02}:{:02}:{:02}.{:03}Z\",\"origin\":\"{}\",\"destination\":\"{}\",\"delay\":{},\"distance\":{},\"carrier\":\"{}\",\"status\":\"{}\"}}",
@@ -52,7 +53,7 @@ fn event(dice: &mut Dice) -> String {
     )
 }
 
-/// Entries of one event, of a batch of a hundred, of a batch that its producer packed.
+/// Generates three data sets: single events, batches of 100, and batches compressed by the producer.
 fn kinds() -> Result<Vec<(&'static str, Vec<Bytes>)>, Failure> {
     let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
     let mut single = Vec::new();
@@ -67,7 +68,7 @@ fn kinds() -> Result<Vec<(&'static str, Vec<Bytes>)>, Failure> {
         packed.push(Bytes::from(zstd::bulk::compress(whole.as_bytes(), 3)?));
         batches.push(Bytes::from(whole));
     }
-    Ok(vec![("events", single), ("batches", batches), ("batches, packed", packed)])
+    Ok(vec![("events", single), ("batches", batches), ("zstd batches", packed)])
 }
 
 fn median(mut seconds: Vec<f64>) -> f64 {
@@ -80,7 +81,7 @@ fn main() -> Result<(), Failure> {
     writeln!(
         out,
         "{:>16} {:>8} {:>7} {:>12} {:>12}",
-        "entries", "packing", "size", "write MB/s", "verify MB/s"
+        "entries", "codec", "size", "write MB/s", "verify MB/s"
     )?;
     for (name, entries) in kinds()? {
         let size: usize = entries.iter().map(Bytes::len).sum();
@@ -123,7 +124,7 @@ fn main() -> Result<(), Failure> {
         let index = Index::open(&object)?;
         let (mut reads, begin) = (0, Instant::now());
         for entry in (0..entries.len() as u64).step_by(997) {
-            let plan = index.plan(entry, 1, 0).ok_or("an entry that is not there")?;
+            let plan = index.plan(entry, 1, 0).ok_or("entry not found")?;
             index.decode(&plan, &object.read(plan.bytes.clone())?)?;
             reads += 1;
         }

@@ -1,4 +1,4 @@
-//! Threads for work that nobody waits for.
+//! Low-priority threads for background work.
 
 use std::collections::VecDeque;
 use std::panic::resume_unwind;
@@ -8,24 +8,24 @@ use std::{io, iter};
 use crossbeam_channel::unbounded;
 use rustix::process::setpriority_process;
 
-/// A tenth of a processor that others want, too; all of one that nobody wants.
+/// Gives a thread about a tenth of a contended CPU, and all of an idle one.
 const NICE: i32 = 10;
 
-/// Threads that work on the items of one [`mapped`].
+/// Number of worker threads for each [`parallel_map`] call.
 const WORKERS: usize = 2;
 
-/// Items are given to them until there are so many that nobody has taken yet, or they have so many bytes.
+/// Limits on the number and total size of items that were submitted but whose results have not been consumed.
 const UNDER_WAY: usize = 16;
 const UNDER_WAY_BYTES: usize = 1 << 20;
 
-/// Does `work` on a thread that leaves the processor to others, as do those that it starts.
+/// Runs `work` on a low-priority thread. Threads that it spawns inherit the priority.
 ///
 /// # Errors
-/// When there can be no such thread.
+/// Fails if the thread cannot be spawned.
 pub(crate) fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let work = || {
-            // A courtesy: whoever may not be nicer does it all the same.
+            // Best effort: the work runs even if the priority cannot be lowered.
             let _ = setpriority_process(None, NICE);
             work()
         };
@@ -34,11 +34,12 @@ pub(crate) fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
     })
 }
 
-/// Has `work` done on each item by two threads that go on while the caller does something else with what they gave back, which
-/// comes in the order of the items. `bytes` says what memory an item takes: beside one that takes much there is no other.
+/// Applies `work` to each item on two threads, which run ahead while the caller processes the results.
+/// Results are in item order. `bytes` returns an item's memory use; no further item is started while a large
+/// one is in flight.
 ///
 /// # Errors
-/// When there can be no such threads.
+/// Fails if the threads cannot be spawned.
 pub(crate) fn mapped<'scope, I: Send + 'scope, O: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     items: impl Iterator<Item = I>,
@@ -52,7 +53,7 @@ pub(crate) fn mapped<'scope, I: Send + 'scope, O: Send + 'scope>(
         start(scope, move || take.iter().all(|item| done.send(work(item)).is_ok()))?;
         workers.push((give, ready));
     }
-    // Each has its turn, and so what they give back is in order.
+    // Round-robin assignment keeps the results in order.
     let mut turns = (0..WORKERS).cycle();
     let (mut items, mut under_way, mut taken) = (items.fuse(), VecDeque::new(), 0);
     Ok(iter::from_fn(move || {
@@ -61,7 +62,7 @@ pub(crate) fn mapped<'scope, I: Send + 'scope, O: Send + 'scope>(
             let bytes = bytes(&item);
             taken += bytes;
             under_way.push_back((worker, bytes));
-            // It ends before the others do only if it panics, and the scope with it.
+            // A worker exits early only if it panics, and then the scope panics too.
             workers[worker].0.send(item).ok()?;
         }
         let (worker, bytes) = under_way.pop_front()?;
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_threads_do_comes_in_order() {
+    fn results_are_in_item_order() {
         let squares = |count: u64, taken: usize| {
             thread::scope(|scope| {
                 let squares = mapped(scope, 0..count, |_| 1 << 17, |number| number * number).unwrap();
@@ -95,11 +96,11 @@ mod tests {
             let expected: Vec<u64> = (0..count).map(|number| number * number).collect();
             assert_eq!(aside(|| squares(count, usize::MAX)).unwrap(), expected);
         }
-        assert_eq!(squares(u64::MAX, 3), [0, 1, 4], "it ends when nobody takes more");
+        assert_eq!(squares(u64::MAX, 3), [0, 1, 4], "the workers stop when the iterator is dropped");
     }
 
     #[test]
-    fn there_is_no_other_beside_an_item_that_takes_much() {
+    fn large_items_are_processed_one_at_a_time() {
         let made = Cell::new(0);
         let items = iter::repeat_with(|| made.set(made.get() + 1));
         thread::scope(|scope| {

@@ -1,13 +1,13 @@
-//! The engine on its disk: committing, and coming back after a failure.
+//! Storage engine wrapper: commits, and recovery after a failed write.
 //!
-//! The engine refuses every write after one that failed, since it cannot know what reached the disk. It
-//! still reads. So a failed write is answered with its error, and the engine is opened anew from what is
-//! on the disk: by the writer, or by a write that comes when it is due, with growing pauses while that
-//! keeps failing. Opened anew it holds all that was acknowledged, and perhaps what failed last.
+//! After a failed write, the engine rejects all further writes because it cannot know what reached the disk.
+//! Reads still work. The failed write returns its error, and the engine is reopened from disk, either by the
+//! writer thread or by a write that arrives when a retry is due. Retries back off exponentially. The reopened
+//! engine contains every acknowledged write, and possibly the failed one.
 //!
-//! It is taken for good again once it has written something, and a file beside it as large as a group of
-//! entries: on a disk with room for a few bytes each next write would fail like the one before. Where that room
-//! comes from on a full disk is in `reserve`.
+//! The engine counts as healthy again once it has committed a write and a probe file the size of one group
+//! commit could be written next to it. With only a few bytes of free space, the next write would fail again.
+//! The `reserve` module provides that space on a full disk.
 
 mod removal;
 mod reserve;
@@ -33,63 +33,64 @@ use crate::ledgers::trim::Floor;
 use crate::offload::Step;
 use crate::store::{FORMAT, LEDGERS_FOLDER, LOCK_FILE, StoreError};
 
-/// The engine's cache of blocks read, in bytes.
+/// Size of the engine's block cache, in bytes.
 const CACHE_BYTES: u64 = 32 << 20;
-/// Entries are collected in memory up to so many bytes, then written out in order of their keys.
+/// Memtable size of the entries table. A full memtable is flushed in key order.
 const ENTRIES_IN_MEMORY_BYTES: u64 = 32 << 20;
-/// Entries are written and read in blocks of so many bytes: with the engine's 4 KiB a scan of messages of 1 KiB spent
-/// a quarter of its time on loading them. Tables of an earlier weir keep theirs.
+/// Block size of the entries table. With the engine's default of 4 KiB, a scan of 1 KiB messages spent a
+/// quarter of its time loading blocks. Tables created by an earlier weir version keep their block size.
 const ENTRIES_BLOCK_BYTES: u32 = 64 << 10;
-/// The same for each of the other tables.
+/// Memtable size of each of the other tables.
 const RECORDS_IN_MEMORY_BYTES: u64 = 8 << 20;
-/// Marks and counters are few, and written over and over.
+/// Memtable size of the marks and counters tables, which have few keys that are overwritten often.
 const MARKS_IN_MEMORY_BYTES: u64 = 1 << 20;
-/// Threads that write out and merge. Two leave a small machine its cores.
+/// Number of flush and compaction threads. Two leave enough cores free on a small machine.
 const WORKER_THREADS: usize = 2;
-/// The pause before the second try to reopen; the first has none, each next one doubles it.
+/// Delay before the second attempt to reopen. The first attempt is immediate, and the delay doubles after
+/// each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// After a failure there has to be room for so many bytes: what the writer writes at a time.
+/// Free space required after a failure: the size of one group commit.
 const ROOM_BYTES: usize = 8 << 20;
-/// Where that is tried out, beside the engine's folder.
+/// File that is written next to the engine's directory to test for free space.
 const ROOM_FILE: &str = "room";
-/// Between two looks for room while the reserve is given up.
+/// Interval between free space checks while the reserve is released.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
-/// Between two looks whether the folder is still there, for writes that are not synced.
+/// For unsynced writes, the interval between checks that the data directory still exists.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
-/// The store's counter that is written to see whether the engine writes.
+/// Counter that is incremented to test whether the engine can write.
 const RECOVERIES: &str = "recoveries";
-/// The key among them by which a write of the journal shows that it was synced before the next one began.
+/// Key in the counters table that marks a journal write as synced before the next write began.
 pub(crate) const SYNCED: &str = "synced";
 
-/// The engine's number for the table of entries: the first that [`Disk::create`] makes.
+/// The engine's ID for the entries table, which is the first table that [`Disk::create`] creates.
 pub(crate) const ENTRIES_ID: u64 = 1;
 
 /// The open engine and its tables.
 pub(crate) struct Engine {
     db: Database,
-    /// Grows each time that it is opened anew.
+    /// Increases each time the engine is reopened.
     pub(crate) generation: u64,
-    /// Topic, ledger, last entry → a run of entries. The one table that grows with traffic.
+    /// (topic, ledger, last entry) → run of entries. This is the only table that grows with traffic.
     pub(crate) entries: Keyspace,
-    /// Topic → whether it is being deleted, and from which ledger on it is there; eight bytes and one, or ten,
-    /// for each topic that took an entry.
+    /// Topic → whether it is being deleted, and its first remaining ledger. Each topic that has stored an
+    /// entry has an 8-byte key and a value of 1 or 10 bytes.
     pub(crate) topics: Keyspace,
-    /// Table and key → JSON.
+    /// (table, key) → JSON.
     pub(crate) records: Keyspace,
-    /// Topic and subscription → cursor.
+    /// (topic, subscription) → cursor.
     pub(crate) cursors: Keyspace,
-    /// Topic, subscription, ledger, entry, index → what is known of a message that was set aside.
+    /// (topic, subscription, ledger, entry, batch index) → record of a quarantined message.
     pub(crate) rows: Keyspace,
-    /// The store's own counters.
+    /// The store's internal counters.
     pub(crate) counters: Keyspace,
-    /// Topic and ledger → the ledger's row.
+    /// (topic, ledger) → ledger row.
     pub(crate) ledgers: Keyspace,
-    /// Topic and ledger → the object that it was offloaded to.
+    /// (topic, ledger) → the object to which the ledger was offloaded.
     pub(crate) offloads: Keyspace,
-    /// Topic, ledger, attempt → the name of its upload, or nothing: an object that is to be deleted.
+    /// (topic, ledger, attempt) → upload ID or an empty value, for each object that is pending deletion.
     pub(crate) unwanted: Keyspace,
-    /// Topic and ledger → how far the file of an open ledger is known, and synced.
+    /// (topic, ledger) → how far the file of an open ledger is indexed and synced.
     pub(crate) marks: Keyspace,
 }
 
@@ -98,14 +99,14 @@ impl Engine {
         let db = Database::builder(folder)
             .cache_size(CACHE_BYTES)
             .worker_threads(WORKER_THREADS)
-            // Producers compress; and our check of the journal's tail reads values as they are.
+            // Producers already compress, and the torn-tail check reads journal values uncompressed.
             .journal_compression(fjall::CompressionType::None)
             .manual_journal_persist(true)
             .open()?;
         let table = |name, in_memory| {
             db.keyspace(name, || KeyspaceCreateOptions::default().max_memtable_size(in_memory))
         };
-        // Entries are read in runs, and never looked for where they are not.
+        // Entries are read by range and never looked up where absent, so Bloom filters would not help.
         let entries = db.keyspace("entries", || {
             KeyspaceCreateOptions::default()
                 .max_memtable_size(ENTRIES_IN_MEMORY_BYTES)
@@ -127,22 +128,22 @@ impl Engine {
             db,
         };
         if engine.entries.id() != ENTRIES_ID {
-            return Err(StoreError::damaged("the table of entries is not the engine's first"));
+            return Err(StoreError::damaged("the entries table is not the engine's first table"));
         }
         Ok(engine)
     }
 
-    /// A view in which nothing moves.
+    /// Returns a consistent read view.
     pub(crate) fn snapshot(&self) -> fjall::Snapshot {
         self.db.snapshot()
     }
 
-    /// One that holds nothing.
+    /// Returns an empty write batch.
     pub(crate) fn batch(&self) -> OwnedWriteBatch {
         self.db.batch()
     }
 
-    /// A counter's value; 0 before it was written.
+    /// Returns a counter's value, or 0 if it was never written.
     pub(crate) fn counter(&self, name: &str) -> Result<u64, StoreError> {
         let Some(value) = self.counters.get(name)? else { return Ok(0) };
         let bytes = <[u8; 8]>::try_from(&*value)
@@ -150,48 +151,48 @@ impl Engine {
         Ok(u64::from_be_bytes(bytes))
     }
 
-    /// Commits a batch, and makes it and all before it survive the end of the machine.
+    /// Commits a batch and syncs the journal, so that this and all earlier batches survive a power failure.
     fn sync_with(&self, mut batch: OwnedWriteBatch) -> Result<(), StoreError> {
         batch.insert(&self.counters, SYNCED, []);
         Ok(batch.durability(Some(PersistMode::SyncAll)).commit()?)
     }
 }
 
-/// What [`Disk::topics`] finds.
+/// Result of [`Disk::topics`].
 #[derive(Default)]
 pub(crate) struct Topics {
-    /// Those that are not being deleted.
+    /// Topics that are not being deleted.
     pub(crate) live: Vec<TopicId>,
-    /// Those whose deletion began and did not end.
+    /// Topics whose deletion has started but not finished.
     pub(crate) deleting: Vec<TopicId>,
-    /// Those of which ledgers were deleted.
+    /// Topics that have had ledgers trimmed, each with its floor.
     pub(crate) floors: Vec<(TopicId, Floor)>,
-    /// Those of which ledgers were offloaded, and the last of them.
+    /// Topics with offloaded ledgers, each with its last offloaded ledger.
     pub(crate) offloaded: Vec<(TopicId, u64)>,
 }
 
-/// Where something can be made to fail, or the process to be ended, for tests.
+/// A point at which tests can inject a failure or kill the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Point {
     /// Before anything is written.
     Write,
-    /// When all is written and is to be synced.
+    /// After a write, before its sync.
     Sync,
-    /// When all is written and need not be synced.
+    /// After a write that needs no sync.
     Written,
-    /// When a failed engine is opened anew.
+    /// Before a failed engine is reopened.
     Reopen,
-    /// When it is asked whether there is room for entries.
+    /// During the check for free space for entries.
     Room,
-    /// When this step of an offload is done.
+    /// After this offload step.
     Offload(Step),
 }
 
-/// The variable that names a step of an offload at which a build for tests waits for its end.
+/// Environment variable that names the offload step at which a test build blocks until it is killed.
 #[cfg(feature = "fault-points")]
 const STOP_AT: &str = "OFFLOAD_STOPS_AT";
 
-/// What fails, for tests: in use nothing does.
+/// Fault injection hook for tests. It is empty in production.
 pub(crate) struct Faults(Option<Box<dyn Fn(Point) -> std::io::Result<()> + Send + Sync>>);
 
 impl Faults {
@@ -199,8 +200,8 @@ impl Faults {
         Self(None)
     }
 
-    /// None; with the feature `fault-points`, whoever comes to the step of an offload that the environment names
-    /// stays there, so that a test can kill the process at it.
+    /// Returns no faults. With the `fault-points` feature, a thread that reaches the offload step named in
+    /// the environment blocks there, so that a test can kill the process at that step.
     pub(crate) fn in_use() -> Self {
         #[cfg(feature = "fault-points")]
         if let Ok(name) = std::env::var(STOP_AT) {
@@ -208,7 +209,7 @@ impl Faults {
                 if let Point::Offload(step) = point
                     && step.name() == name
                 {
-                    tracing::warn!(step = name, "stays at this step of an offload");
+                    tracing::warn!(step = name, "blocking at offload fault point");
                     loop {
                         std::thread::park();
                     }
@@ -232,47 +233,48 @@ impl Faults {
     }
 }
 
-/// How durable a commit is when it returns.
+/// Durability of a commit at the time it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// It survives the end of the process.
+    /// Survives a process crash.
     Process,
-    /// It survives the end of the machine.
+    /// Survives a power failure or an operating system crash.
     Machine,
 }
 
 struct State {
-    /// `None` when the last attempt to reopen it failed: then nothing can be read either.
+    /// `None` if the last attempt to reopen failed. Reads then fail too.
     engine: Option<Engine>,
-    /// Whether writes are refused: until the engine is open again and has written something.
+    /// Writes are rejected until the engine has been reopened and has committed a write.
     failed: bool,
-    /// Whether entries are refused, and nothing else: the disk is full but for its reserve.
+    /// The disk is full except for the reserve. Only appends are rejected.
     is_full: bool,
-    /// Failures since the last commit that went well.
+    /// Failures since the last successful commit.
     failures: u32,
-    /// All failures since the start.
+    /// Failures since startup.
     ever: u64,
 }
 
 pub(crate) struct Disk {
     folder: PathBuf,
     pub(crate) files: Files,
-    /// Readers and committers share it; reopening has it alone. Taken last: nothing else is locked or
-    /// called while it is held.
+    /// Reads and commits take the read lock, and reopening takes the write lock. This is the innermost lock:
+    /// nothing else is locked or called while it is held.
     state: RwLock<State>,
-    /// Says the same as `state.failed`, with the cause, to those that must not wait for it.
+    /// Mirrors `state.failed` and adds the cause, for callers that must not block on the lock.
     health: Arc<Health>,
     /// Called after each failure.
     on_failure: OnceLock<Box<dyn Fn() + Send + Sync>>,
     faults: Faults,
-    /// Held for the life of the store, also while the engine is reopened. By it the folder is known again.
+    /// Held for the lifetime of the store, even while the engine is reopened. It also identifies the data
+    /// directory.
     lock: File,
-    /// When that was looked at last.
+    /// Time of the last check that the data directory still exists.
     looked_at: Mutex<Instant>,
 }
 
 impl Disk {
-    /// Makes an empty engine in a folder that is not there yet.
+    /// Creates an empty engine in a directory that does not exist yet.
     pub(crate) fn create(folder: &Path) -> Result<(), StoreError> {
         let engine = Engine::open(folder, 0)?;
         engine.db.persist(PersistMode::SyncAll)?;
@@ -280,7 +282,7 @@ impl Disk {
     }
 
     pub(crate) fn open(folder: &Path, lock: File, faults: Faults) -> Result<Self, StoreError> {
-        // First: opening the engine takes room.
+        // Check first, because opening the engine needs disk space.
         let has_room = has_room(folder, &faults);
         let engine = Some(Engine::open(folder, 0)?);
         let state = State { engine, failed: false, is_full: false, failures: 0, ever: 0 };
@@ -302,14 +304,14 @@ impl Disk {
         self.health.clone()
     }
 
-    /// Has `listener` called after each failure; to be set once.
+    /// Registers `listener` to be called after each failure. Call this only once.
     pub(crate) fn on_failure(&self, listener: impl Fn() + Send + Sync + 'static) {
         if self.on_failure.set(Box::new(listener)).is_err() {
-            tracing::error!("who hears of failures was told twice; the first stands");
+            tracing::error!("a storage failure listener is already registered; ignoring the second one");
         }
     }
 
-    /// Reads. Works while writes fail, as long as the engine is open.
+    /// Runs a read. Reads work while writes are failing, as long as the engine is open.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&Engine) -> Result<T, StoreError>,
@@ -321,9 +323,10 @@ impl Disk {
         }
     }
 
-    /// Commits what `fill` puts into a batch, all or nothing, and gives back what it gives back.
+    /// Atomically commits the batch that `fill` builds, and returns the result of `fill`.
     ///
-    /// An error of `fill` is only handed on; a failed commit has the engine reopened before the next.
+    /// An error from `fill` is only propagated. A failed commit causes the engine to be reopened before the
+    /// next commit.
     pub(crate) fn commit<T>(
         &self,
         durability: Durability,
@@ -334,8 +337,9 @@ impl Disk {
         committed.map(|(filled, _journal)| filled)
     }
 
-    /// As [`commit`](Self::commit), with the entries that `fill` gives back besides. Says, too, how durable the journal is
-    /// then, and so what was committed before: files may have made its sync needless.
+    /// Like [`commit`](Self::commit), but also writes the entries that `fill` returns. Also returns the
+    /// resulting durability of the journal, and thus of earlier commits: syncing ledger files can make a
+    /// journal sync unnecessary.
     pub(crate) fn commit_entries<'a, T>(
         &self,
         durability: Durability,
@@ -363,18 +367,19 @@ impl Disk {
         }
     }
 
-    /// A step of an offload is done.
+    /// Marks the completion of an offload step, for fault injection.
     pub(crate) fn pass(&self, step: Step) -> Result<(), StoreError> {
         self.faults.check(Point::Offload(step))
     }
 
-    /// Makes all that was committed survive the end of the machine.
+    /// Syncs all commits so that they survive a power failure.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let result = {
             let state = self.state.read();
             let Some(engine) = &state.engine else { return Err(self.refusal()) };
             let mut batch = engine.batch();
-            // Also while writes fail: a full disk has room for what it took.
+            // Sync ledger files even while writes fail: a full disk still has space for the data that it
+            // accepted.
             let synced = unless_it_panics(|| self.files.sync(engine, &mut batch));
             if state.failed {
                 return Err(self.refusal());
@@ -385,7 +390,7 @@ impl Disk {
         result.map_err(|error| self.failed(error))
     }
 
-    /// Looks whether the folder is still there. If it is not, nothing is written until it is back.
+    /// Checks that the data directory still exists. If it does not, writes are rejected until it is restored.
     pub(crate) fn look(&self) {
         if !self.state.read().failed
             && let Err(error) = self.check_place()
@@ -403,8 +408,8 @@ impl Disk {
         is_time
     }
 
-    /// Somebody may have deleted the folder, or moved it away. Files that are open can be written all the same, and
-    /// nobody would ever find what is in them.
+    /// Detects a deleted or moved data directory. Writes to open files would still succeed, but the data
+    /// would be lost.
     fn check_place(&self) -> Result<(), StoreError> {
         let folder = self.folder.parent().unwrap_or(&self.folder);
         let ours = self.lock.metadata()?;
@@ -414,7 +419,7 @@ impl Disk {
         }
     }
 
-    /// Gives back how durable the journal is.
+    /// Returns the resulting durability of the journal.
     fn write(
         &self,
         engine: &Engine,
@@ -423,7 +428,8 @@ impl Disk {
         durability: Durability,
     ) -> Result<Durability, StoreError> {
         self.faults.check(Point::Write)?;
-        // A microsecond or two, where writing and syncing take a hundred. Where nobody waits for that, now and then will do.
+        // The check takes 1–2 µs, against 100 µs for a write and sync. For unsynced writes, a periodic check
+        // is enough.
         if durability == Durability::Machine || self.is_time_to_look() {
             self.check_place()?;
         }
@@ -434,12 +440,12 @@ impl Disk {
             batch.durability(Some(PersistMode::Buffer)).commit()?;
             return fault.map(|()| Durability::Process);
         }
-        // What is written down for good may speak of entries that came before it.
+        // A durable record may refer to earlier entries, so those must be durable first.
         self.files.sync(engine, &mut batch)?;
         engine.sync_with(batch).map(|()| Durability::Machine)
     }
 
-    /// Makes the engine agree with the files of ledgers, at the start. Gives back a sentence for each cut.
+    /// Reconciles the engine with the ledger files at startup. Returns a message for each truncation.
     pub(crate) fn recover_files(&self) -> Result<Vec<String>, StoreError> {
         self.read(|engine| {
             let mut batch = engine.batch();
@@ -451,34 +457,35 @@ impl Disk {
         })
     }
 
-    /// Whether writes fail at this moment, and how many writes and tries to recover failed since the start.
+    /// Returns whether writes are currently failing, and the number of failed writes and recovery attempts
+    /// since startup.
     pub(crate) fn failures(&self) -> (bool, u64) {
         let state = self.state.read();
         (state.failed || state.is_full, state.ever)
     }
 
-    /// Notes a failure of a write; gives it back.
+    /// Records a write failure and returns the error.
     fn failed(&self, error: StoreError) -> StoreError {
         {
             let mut state = self.state.write();
-            // Another thread may have met the same failure; its pause counts.
+            // Another thread may have hit the same failure. Keep its backoff.
             if !state.failed {
                 let pause = self.pause(&mut state, &error);
-                tracing::error!(%error, ?pause, "a write failed; nothing is written until the store is open again");
+                tracing::error!(%error, ?pause, "storage write failed; writes are paused until the store is reopened");
             }
         }
         self.tell();
         error
     }
 
-    /// Refuses writes for a while; gives back how long.
+    /// Rejects writes for a backoff period and returns its duration.
     fn pause(&self, state: &mut State, error: &StoreError) -> Duration {
         let pause = pause_after(state.failures);
         state.failed = true;
         state.failures = state.failures.saturating_add(1);
         state.ever += 1;
         let cause = match error {
-            // "Storage failed" is what being paused says.
+            // The pause message already contains "storage failed".
             StoreError::Engine(cause) => cause.to_string(),
             other => other.to_string(),
         };
@@ -492,15 +499,15 @@ impl Disk {
         }
     }
 
-    /// What a write is answered with while none is taken.
+    /// Returns the error for a write that arrives while writes are paused.
     fn refusal(&self) -> StoreError {
         self.health.paused().map_or(StoreError::Closed, StoreError::Paused)
     }
 
-    /// Opens the engine anew if a write failed and the next try is due.
+    /// Reopens the engine if a write has failed and a retry is due.
     ///
     /// # Errors
-    /// When it is not due, or does not work: nothing can be written then.
+    /// Fails if no retry is due yet or reopening fails. Nothing can be written in that case.
     pub(crate) fn recover(&self) -> Result<(), StoreError> {
         if !self.state.read().failed {
             return Ok(());
@@ -518,11 +525,11 @@ impl Disk {
             match &tried {
                 Ok(()) => {
                     self.works(&mut state, has_room);
-                    tracing::info!(folder = %self.folder.display(), "the store is open again after a failed write");
+                    tracing::info!(directory = %self.folder.display(), "reopened the store after a failed write");
                 }
                 Err(error) => {
                     let pause = self.pause(&mut state, error);
-                    tracing::error!(%error, ?pause, "the store does not work yet");
+                    tracing::error!(%error, ?pause, "cannot reopen the store");
                 }
             }
             tried
@@ -533,10 +540,11 @@ impl Disk {
         })
     }
 
-    /// As [`recover`](Self::recover), for who would append; looks for room if there was none, and that is due.
+    /// Like [`recover`](Self::recover), but for appends: if the disk was full and a check is due, also checks
+    /// for free space.
     ///
     /// # Errors
-    /// When no entries are taken.
+    /// Fails if appends are currently rejected.
     pub(crate) fn take_entries(&self) -> Result<(), StoreError> {
         self.recover()?;
         if !self.state.read().is_full {
@@ -549,34 +557,35 @@ impl Disk {
         if state.is_full { Err(self.refusal()) } else { Ok(()) }
     }
 
-    /// The engine writes; entries, too, if there is room.
+    /// Marks the engine as writable. Appends are accepted only if `has_space` is set.
     fn works(&self, state: &mut State, has_room: bool) {
         match (state.is_full, has_room) {
             (false, false) => tracing::error!("{FULL}"),
-            (true, true) => tracing::info!("the disk has room again"),
+            (true, true) => tracing::info!("disk space is available again"),
             _ => {}
         }
         (state.failed, state.is_full) = (false, !has_room);
         if has_room { self.health.recovered() } else { self.health.failed(FULL, Instant::now() + FULL_PAUSE) }
     }
 
-    /// Opens the engine anew and has it write. As long as there is no room the old one stays, and reads.
+    /// Reopens the engine and makes a test write. While there is no free space, the old engine stays open for
+    /// reads.
     fn reopen(&self, state: &mut State) -> Result<(), StoreError> {
         self.faults.check(Point::Reopen)?;
         self.check_place()?;
         self.try_room()?;
-        // The old engine has to be gone, with its lock, before the folder can be opened again.
+        // The old engine must release its lock before the directory can be reopened.
         state.engine = None;
-        // A write that ended early is a torn tail, as after a crash.
+        // A partial write leaves a torn tail, as a crash does.
         if let Some(sentence) = journal::cut_torn_tail(&self.folder, FORMAT)? {
-            tracing::warn!(folder = %self.folder.display(), "{sentence}");
+            tracing::warn!(directory = %self.folder.display(), "{sentence}");
         }
         let engine = state.engine.insert(Engine::open(&self.folder, state.ever)?);
         let mut batch = engine.batch();
         for cut in self.files.recover(engine, &mut batch)? {
             if let Cut::Lost(..) = cut {
-                // Whoever uses the store remembers them, and would pass over those that come in their place.
-                return Err(StoreError::damaged(&format!("{cut}: start weir anew to go on without them")));
+                // The store's callers still hold these positions and would skip new entries that reuse them.
+                return Err(StoreError::damaged(&format!("{cut}; restart weir to continue without them")));
             }
             tracing::warn!("{cut}");
         }
@@ -585,7 +594,7 @@ impl Disk {
     }
 
     fn try_room(&self) -> Result<(), StoreError> {
-        // Not zeros, for which some file systems need no room.
+        // Do not write zeros: some file systems allocate no space for them.
         let bytes = vec![0xa5; 64 * 1024];
         let path = self.folder.with_file_name(ROOM_FILE);
         let tried = File::create(&path).and_then(|mut file| {
@@ -598,14 +607,14 @@ impl Disk {
         Ok(tried.and(removed)?)
     }
 
-    /// The topics that have, or had, entries.
+    /// Lists the topics that have or had entries.
     pub(crate) fn topics(&self) -> Result<Topics, StoreError> {
         self.read(|engine| {
             let mut topics = Topics::default();
             for guard in engine.snapshot().iter(&engine.topics) {
                 let (key, state) = guard.into_inner()?;
                 let topic = <[u8; 8]>::try_from(&*key)
-                    .map_err(|_not_eight| StoreError::damaged("a topic's key is not eight bytes long"))?;
+                    .map_err(|_not_eight| StoreError::damaged("a topic key is not eight bytes long"))?;
                 let topic = TopicId(u64::from_be_bytes(topic));
                 match layout::decode_topic(&state)? {
                     TopicState::Deleting => topics.deleting.push(topic),
@@ -621,7 +630,7 @@ impl Disk {
         })
     }
 
-    /// Notes that a topic has entries, in the batch that brings the first since the start.
+    /// Registers a topic, in the batch that writes its first entry since startup.
     pub(crate) fn note_topic(
         engine: &Engine,
         batch: &mut OwnedWriteBatch,
@@ -635,13 +644,14 @@ impl Disk {
     }
 }
 
-/// A write that panics has failed: if its thread ended, everybody would wait for it for ever.
+/// Converts a panic into a write error. If the writer thread died instead, all callers would wait forever.
 fn unless_it_panics<T>(write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(write))
-        .unwrap_or_else(|_logged| Err(std::io::Error::other("a write has panicked").into()))
+        .unwrap_or_else(|_logged| Err(std::io::Error::other("a write panicked").into()))
 }
 
-/// Whether there is room for entries beside the engine's folder. Where that cannot be told, writing will.
+/// Returns whether the engine's file system has space for entries. Returns true if that cannot be determined;
+/// the next write then finds out.
 fn has_room(engine: &Path, faults: &Faults) -> bool {
     faults.check(Point::Room).is_ok()
         && reserve::hold_or_give_up(engine.parent().unwrap_or(engine)).unwrap_or(true)

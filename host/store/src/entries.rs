@@ -1,4 +1,4 @@
-//! Entries: what producers sent, in order, by topic, ledger and entry.
+//! The entry log: data sent by producers, ordered by topic, ledger and entry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -10,55 +10,56 @@ use crate::health::Paused;
 use crate::ledgers::{LedgerInfo, Roll};
 use crate::store::StoreError;
 
-/// A number that a topic keeps for ever; never used again after the topic is deleted.
+/// Permanent numeric ID of a topic. It is never reused after the topic is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicId(pub u64);
 
-/// Where an entry lies. Ordered as written.
+/// Position of an entry. Positions are ordered by write order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
-    /// Grows over the life of the store; starting the store starts a new one for each topic. See
-    /// [`LedgerInfo`].
+    /// Ledger ID. It increases over the lifetime of the store, and each topic starts a new ledger after a
+    /// restart. See [`LedgerInfo`].
     pub ledger: u64,
-    /// Counts from 0 in each ledger, without gaps.
+    /// Entry ID. It counts from 0 in each ledger, without gaps.
     pub entry: u64,
 }
 
-/// An entry as it was stored.
+/// An entry read from the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// Where it lies.
+    /// Position of the entry.
     pub position: Position,
-    /// How many messages it holds.
+    /// Number of messages in the entry.
     pub messages: u32,
-    /// The producer's bytes.
+    /// The bytes that the producer sent.
     pub bytes: Bytes,
 }
 
-/// From this size on an entry may keep alive what was read with it.
+/// An entry of at least this size may keep sharing the buffer that it was read into.
 const SHARE_FROM_BYTES: usize = 32 * 1024;
 
-/// Has an entry's bytes, which were [lent](EntryLog::lend), keep nothing alive but themselves: those of a small one are
-/// copied, so that a message of 100 bytes does not hold a block of 64 KiB.
+/// Detaches an entry returned by [`EntryLog::read_shared`] from its read buffer. Small entries are copied, so
+/// that a 100-byte message does not keep a 64 KiB block alive.
 pub fn detach(bytes: &mut Bytes) {
     if bytes.len() < SHARE_FROM_BYTES {
         *bytes = Bytes::copy_from_slice(bytes);
     }
 }
 
-/// Which entries are looked for, and how far. By default all.
+/// Predicate and limits of a search. The default matches all entries and has no limits.
 #[derive(Clone, Copy)]
 pub struct Search<'a> {
-    /// How many are wanted at most.
+    /// Maximum number of entries to return.
     pub max_entries: usize,
-    /// How many bytes they have at most, but for the first. As many may be passed over.
+    /// Maximum total size of the returned entries; the first entry is always returned. The same limit applies
+    /// to skipped entries.
     pub max_bytes: usize,
-    /// How many are looked at, at most.
+    /// Maximum number of entries to scan.
     pub max_looked: usize,
-    /// What stands somewhere in every entry that is wanted: those without it may be passed over many at once.
+    /// A byte string that every matching entry contains. Entries without it can be skipped in bulk.
     pub required: &'a [u8],
-    /// Whether an entry of these bytes is wanted. It is called while the store reads: it is to take no longer than reading
-    /// does.
+    /// Returns whether an entry with these bytes matches. It is called during the read, so it should take no
+    /// longer than the read itself.
     pub wanted: &'a dyn Fn(&[u8]) -> bool,
 }
 
@@ -69,30 +70,31 @@ impl Default for Search<'_> {
     }
 }
 
-/// What a search has found.
+/// Result of a search.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
-    /// The entries that are wanted, in order.
+    /// The matching entries, in order.
     pub entries: Vec<StoredEntry>,
-    /// The last one that was looked at; none if there was none.
+    /// Position of the last entry scanned, if any.
     pub last: Option<Position>,
 }
 
-/// Called once an append is durable, or has failed. Runs on the writer's thread: hand it on, do no work.
+/// Callback invoked once an append is durable or has failed. It runs on the writer thread, so it must only
+/// forward the result.
 pub type Appended = Box<dyn FnOnce(Result<Position, StoreError>) + Send>;
 
-/// The appends that one producer makes in order: once one of them has failed, none after it is stored, so that
-/// what is sent again does not come behind what followed it. Cheap to clone; all clones are one series.
+/// An ordered sequence of appends from one producer. After one append fails, no later one is stored, so a
+/// resent message cannot end up after its successors. Clones are cheap and refer to the same sequence.
 #[derive(Clone, Debug, Default)]
 pub struct Series(Arc<AtomicU8>);
 
 impl Series {
-    /// Nothing more is taken; what is queued is written.
+    /// New appends are rejected, but queued ones are still written.
     const ENDED: u8 = 1;
-    /// Nothing that is queued is written either.
+    /// Queued appends are rejected too.
     const BROKEN: u8 = 2;
 
-    /// Whether an append of it has failed: the next one will, too.
+    /// Returns whether an append in this sequence has failed, in which case all further appends fail too.
     pub fn has_ended(&self) -> bool {
         self.0.load(Ordering::Acquire) >= Self::ENDED
     }
@@ -101,52 +103,55 @@ impl Series {
         self.0.load(Ordering::Acquire) >= Self::BROKEN
     }
 
-    /// One was refused before it was queued: those queued before it may still be stored.
+    /// Records that an append was rejected before it was queued. Appends queued earlier can still be stored.
     pub(crate) fn end(&self) {
         self.0.fetch_max(Self::ENDED, Ordering::AcqRel);
     }
 
-    /// One that was queued has failed.
+    /// Records that a queued append has failed.
     pub(crate) fn break_off(&self) {
         self.0.fetch_max(Self::BROKEN, Ordering::AcqRel);
     }
 }
 
-/// The seam behind which entries lie.
+/// Interface to entry storage.
 ///
-/// Positions of a topic are given in the order of the calls, and `done` is called in that order too.
+/// A topic's positions are assigned in call order, and `done` is called in the same order.
 ///
-/// At a hundred times the entries, finding a position costs a few more steps of a search and nothing is
-/// held in memory for it. At a hundred times the topics, each that takes entries costs some 120 bytes.
+/// Finding a position takes logarithmic time in the number of entries and needs no per-entry memory. Each
+/// topic that receives entries uses about 120 bytes of memory.
 pub trait EntryLog: Send + Sync {
-    /// Appends one entry. Returns at once; `done` is called when it would survive a crash.
+    /// Appends one entry. Returns immediately and calls `done` once the entry is durable.
     ///
-    /// At most 128 MiB or 131,072 entries wait or are under way. An append beyond that is refused with
-    /// [`StoreError::Busy`], and `done` is then called before this returns, so before those still under
-    /// way: callers that must keep an order take [`Room`](crate::Room) for what they append, and wait for it.
+    /// At most 128 MiB or 131,072 entries can be queued or in flight. Further appends are rejected with
+    /// [`StoreError::Busy`]. In that case `done` is called before this returns, and thus before the callbacks
+    /// of earlier appends. Callers that need ordering must first reserve [`Room`](crate::Room) for their
+    /// appends, waiting if necessary.
     ///
-    /// `done` gets [`StoreError::Engine`] when the disk fails (is full, for one). Nothing acknowledged is
-    /// lost by that, and appends work again when the disk does: the store tries by itself, with pauses of
-    /// up to ten seconds in which appends are refused with [`StoreError::Paused`]. The entry of a failed
-    /// append may be found later all the same; never between acknowledged ones of its own ledger. The topic
-    /// goes on in a new ledger.
+    /// `done` receives [`StoreError::Engine`] if the disk fails, for example because it is full. No
+    /// acknowledged entry is lost, and appends resume when the disk recovers. The store retries automatically
+    /// with a backoff of up to ten seconds, during which appends are rejected with [`StoreError::Paused`].
+    /// The entry of a failed append may still become readable later, but never between acknowledged entries
+    /// of its ledger. The topic continues in a new ledger.
     fn append(&self, topic: TopicId, bytes: Bytes, messages: u32, done: Appended) {
         self.append_in(&Series::default(), topic, bytes, messages, done);
     }
 
-    /// As [`append`](Self::append), in a series: after one of it that failed (was refused, for one) `done` gets
-    /// [`StoreError::AfterFailure`], or [`StoreError::Paused`] as long as that is so, and nothing is kept. An
-    /// entry that is too long is refused alone.
+    /// Like [`append`](Self::append), as part of a sequence. After an append in the sequence has failed or
+    /// was rejected, nothing more is stored, and `done` receives [`StoreError::AfterFailure`], or
+    /// [`StoreError::Paused`] while the store is paused. An oversized entry is rejected without ending the
+    /// sequence.
     fn append_in(&self, series: &Series, topic: TopicId, bytes: Bytes, messages: u32, done: Appended);
 
-    /// Why appends are refused right now; `None` while they are taken. Does not wait for the disk.
+    /// Returns why appends are currently rejected, or `None` if they are accepted. Does not block on the
+    /// disk.
     fn paused(&self) -> Option<Paused>;
 
-    /// Entries from `from` on (inclusive; across ledgers), at most `max_entries` and, after the first,
-    /// `max_bytes`. Blocks on the disk. Only what is durable is seen.
+    /// Reads durable entries starting at `from` (inclusive), across ledgers. Returns at most `max_entries`
+    /// entries and at most `max_bytes` bytes, but always the first entry. Blocks on the disk.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn read(
         &self,
         topic: TopicId,
@@ -159,11 +164,11 @@ pub trait EntryLog: Send + Sync {
         Ok(entries)
     }
 
-    /// As [`read`](Self::read), for whoever is soon done with the entries: they are not copied, and each keeps alive what
-    /// was read with it, 64 KiB and more. [`detach`] ends that for one that stays.
+    /// Like [`read`](Self::read), but without copying, for callers that drop the entries soon. Each entry
+    /// keeps its read buffer of 64 KiB or more alive. Use [`detach`] on an entry that is retained.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn lend(
         &self,
         topic: TopicId,
@@ -175,110 +180,113 @@ pub trait EntryLog: Send + Sync {
         Ok(self.search(topic, from, search)?.entries)
     }
 
-    /// As [`lend`](Self::lend), of those alone that are wanted.
+    /// Like [`read_shared`](Self::read_shared), but returns only the entries that match `search`.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn search(&self, topic: TopicId, from: Position, search: Search<'_>) -> Result<Found, StoreError>;
 
-    /// The topics that have taken entries and are not deleted, whatever has become of those. Reads a key each.
+    /// Lists the topics that have ever stored an entry and are not deleted, even if no entries remain. Reads
+    /// one key per topic.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn topics(&self) -> Result<Vec<TopicId>, StoreError>;
 
-    /// The first and the last durable entry of a topic; `None` while it has none.
+    /// Returns the positions of a topic's first and last durable entries, or `None` if it has no entries.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn bounds(&self, topic: TopicId) -> Result<Option<(Position, Position)>, StoreError>;
 
-    /// The number of entries, messages and bytes in a range: from `after` (exclusive; `None`: from the
-    /// first) to the last. Reads two entries, however many lie between.
+    /// Counts the entries, messages and bytes from `after` (exclusive; `None` means from the start) to the
+    /// end of the topic. Reads two entries, regardless of the size of the range.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn count_after(&self, topic: TopicId, after: Option<Position>) -> Result<Counts, StoreError>;
 
-    /// The same without asking the object store: what lies there alone before `after`, in its ledger, has as many
-    /// messages and bytes as entries of that ledger have on average.
+    /// Like [`count_after`](Self::count_after), but without requests to the object store. If the ledger of
+    /// `after` exists only there, the messages and bytes up to `after` are estimated from that ledger's
+    /// averages per entry.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn estimate_after(&self, topic: TopicId, after: Option<Position>) -> Result<Counts, StoreError> {
         self.count_after(topic, after)
     }
 
-    /// The ledgers of a topic, oldest first; the last one is open. None before its first entry. Two reads, and
-    /// one row a ledger. The first time for a topic that an earlier weir wrote, its ledgers are noted: two more
-    /// reads each.
+    /// Lists a topic's ledgers, oldest first. The last ledger is open. The list is empty before the first
+    /// entry. Costs two reads plus one row per ledger. The first call for a topic written by an earlier weir
+    /// version creates its ledger rows, at two more reads per ledger.
     ///
     /// # Errors
-    /// When the disk cannot be read, or the ledgers cannot be noted.
+    /// Fails if the disk cannot be read or the ledger rows cannot be written.
     fn ledgers(&self, topic: TopicId) -> Result<Vec<LedgerInfo>, StoreError>;
 
-    /// For each ledger of a topic, oldest first: its number, and how many entries the topic took before it since it was
-    /// made, whatever has been deleted since. Reads what [`ledgers`](Self::ledgers) does.
+    /// Returns, for each of a topic's ledgers from oldest to newest, its ID and the number of entries
+    /// appended to the topic before it, including deleted entries. Costs the same as
+    /// [`ledgers`](Self::ledgers).
     ///
     /// # Errors
-    /// As there.
+    /// See [`ledgers`](Self::ledgers).
     fn taken_before(&self, topic: TopicId) -> Result<Vec<(u64, u64)>, StoreError>;
 
-    /// Closes a topic's open ledger, if `when` says so and it has an entry, and begins the next. Blocks for a
-    /// write. Gives back whether it did. A topic that takes entries does that by itself.
+    /// Closes a topic's open ledger and starts a new one, if the ledger is not empty and the condition `when`
+    /// holds. Blocks for one write. Returns whether the ledger was rolled over. A topic that receives entries
+    /// rolls over automatically.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     fn roll(&self, topic: TopicId, when: Roll) -> Result<bool, StoreError>;
 
-    /// Deletes the closed ledgers in front of ledger `first_kept`, for good; the open one always stays. Once
-    /// this has begun none of them is seen any more, also after a crash. Blocks; as [`remove`](Self::remove)
-    /// it takes steps, and gives back whether it came to the end: if it did not, the next call for the topic
-    /// goes on with it, whatever is to be kept.
+    /// Permanently deletes the closed ledgers before ledger `first_retained`. The open ledger is never
+    /// deleted. Once this call has started, those ledgers are invisible, even after a crash. Like
+    /// [`remove`](Self::remove), it blocks, works in steps and returns whether it completed. If it did not,
+    /// the next call for the topic resumes the work, regardless of that call's `first_retained`.
     ///
-    /// Who calls this answers for it that nobody needs what lies there: no cursor, and nothing kept aside.
+    /// The caller must ensure that no cursor and no quarantined message still needs those ledgers.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     fn trim(&self, topic: TopicId, first_kept: u64, go_on: &dyn Fn() -> bool) -> Result<bool, StoreError>;
 
-    /// Forgets all entries of a topic, for good: none is seen any more, even if the machine ends meanwhile,
-    /// and what is appended later is refused with [`StoreError::TopicDeleted`]. Blocks for a write,
-    /// whatever the topic holds; their room is given back by [`remove`](Self::remove). No matter if the
-    /// topic is forgotten already.
+    /// Durably marks a topic as deleted. Its entries become invisible, even after a power failure, and later
+    /// appends are rejected with [`StoreError::TopicDeleted`]. Blocks for one write, regardless of the
+    /// topic's size; [`remove`](Self::remove) reclaims the disk space. This call is idempotent.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     fn forget(&self, topic: TopicId) -> Result<(), StoreError>;
 
-    /// Removes the entries, cursors and rows of a forgotten topic. Blocks; takes about a microsecond an entry, in
-    /// steps of a thousand between which others are served and `go_on` is asked. Gives back whether it came
-    /// to the end: if it did not, the topic is [`forgotten`](Self::forgotten), also after the next start.
+    /// Removes the entries, cursors and rows of a topic that is marked as deleted. Blocks for about 1 µs per
+    /// entry. It works in steps of about 1,000 entries; between steps, other requests run and
+    /// `should_continue` is called. Returns whether it completed. If it did not, the topic remains in
+    /// [`marked_deleted`](Self::marked_deleted), even after a restart.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     fn remove(&self, topic: TopicId, go_on: &dyn Fn() -> bool) -> Result<bool, StoreError>;
 
-    /// The topics that are forgotten and not removed yet. Reads a few bytes a topic.
+    /// Lists the topics that are marked as deleted but not removed yet. Reads a few bytes per topic.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     fn forgotten(&self) -> Result<Vec<TopicId>, StoreError>;
 }
 
-/// How much lies in a range of entries.
+/// Totals for a range of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Entries.
+    /// Number of entries.
     pub entries: u64,
-    /// Messages in them.
+    /// Number of messages in the entries.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of the entries, in bytes.
     pub bytes: u64,
 }
 
 impl Counts {
-    /// Both together.
     pub(crate) fn plus(self, more: Self) -> Self {
         Self {
             entries: self.entries + more.entries,
@@ -287,7 +295,7 @@ impl Counts {
         }
     }
 
-    /// Both together, if that can be counted.
+    /// Returns the sum, or `None` on overflow.
     pub(crate) fn checked_plus(self, more: Self) -> Option<Self> {
         Some(Self {
             entries: self.entries.checked_add(more.entries)?,
@@ -296,7 +304,7 @@ impl Counts {
         })
     }
 
-    /// What came after `earlier`.
+    /// Returns the increase since `earlier`.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
             entries: self.entries.saturating_sub(earlier.entries),

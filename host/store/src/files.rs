@@ -1,17 +1,19 @@
-//! Files of ledgers: where the bytes of entries lie when many come at once.
+//! Ledger files, which store the payloads of entries that arrive in bulk.
 //!
-//! The engine writes what it is given into its journal, holds it in memory, writes it out, and writes it again whenever it
-//! merges. That suits a few entries for each of ten thousand topics, which share one sync. What one ledger gets in bulk is
-//! written once, at the end of `ledgers/TOPIC/LEDGER`, and the engine gets the heads of its runs alone, which say where. So
-//! finding and counting never open a file, and deleting a ledger gives its room back at once.
+//! The engine writes each value to its journal, holds it in a memtable, flushes it, and rewrites it in every
+//! compaction. That suits a few entries for each of 10,000 topics, which share one sync. Bulk data for one
+//! ledger is instead written once, at the end of `ledgers/TOPIC/LEDGER`, and the engine stores only the run
+//! headers, which point into that file. Seeking and counting therefore never open a file, and deleting a
+//! ledger frees its disk space immediately.
 //!
-//! | file | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `writing` | which entries go into files, and what has to be synced for them |
-//! | `recovery` | files and heads, made to agree after a crash |
+//! | `writing` | Which entries go into files, and which syncs they need |
+//! | `recovery` | Reconciliation of files and run headers after a crash |
 //!
-//! Few files stay open, for a sync or for the next read, so a hundred times the ledgers take neither memory nor descriptors.
-//! The engine holds some hundred bytes for each 64 KiB in a file, and eight for each entry.
+//! Only a few files stay open, for a pending sync or the next read, so memory and descriptor use do not grow
+//! with the number of ledgers. The engine stores about 100 bytes for each 64 KiB of a file, plus 8 bytes per
+//! entry.
 
 mod recovery;
 mod writing;
@@ -40,44 +42,46 @@ pub(crate) use recovery::Cut;
 use writing::Unsynced;
 pub(crate) use writing::{Piece, WORTH_A_WRITE};
 
-/// Runs that were read lately are kept up to so many bytes: who takes a few entries at a time comes back to the same run, and
-/// subscriptions that keep up follow each other closely. The system keeps the rest.
+/// Capacity of the cache of recently read runs, in bytes. A reader that fetches a few entries at a time reads
+/// the same run repeatedly, and tailing subscriptions follow each other closely. The page cache covers
+/// everything else.
 const KEPT_BYTES: usize = 4 << 20;
 
-/// So many files stay open behind a read. The system reads ahead for each by how it was read so far: who catches up on one
-/// that is opened anew each time takes half as long again.
+/// Number of files kept open after a read. Kernel read-ahead depends on the access history of each open file,
+/// so catch-up reads take 50% longer if the file is reopened every time.
 const MAX_READ_LATELY: usize = 32;
 
-/// A ledger, and whose it is.
+/// A ledger and the topic that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct LedgerId {
     pub(crate) topic: TopicId,
     pub(crate) ledger: u64,
 }
 
-/// The files of one store.
+/// The ledger files of one store.
 pub(crate) struct Files {
     folder: PathBuf,
-    /// Bodies of runs, by their ledger and place.
+    /// Cache of run bodies, keyed by ledger and extent.
     kept: Cache<(LedgerId, Extent), Bytes, Size>,
-    /// Held while files that waited are synced, and before `unsynced`. The system tells of a failure once: it stays here.
+    /// Held while pending files are synced. Lock it before `unsynced`. The kernel reports a sync failure only
+    /// once, so the error is stored here.
     syncing: Mutex<Result<(), StoreError>>,
-    /// Held for moments.
+    /// Held only briefly.
     unsynced: Mutex<HashMap<LedgerId, Unsynced>>,
-    /// The first entry of each ledger that a failed group had. Held for moments.
+    /// For each ledger in a failed group commit, the first entry of that group. Held only briefly.
     refused: Mutex<HashMap<LedgerId, u64>>,
-    /// The last one at the end. Held for moments.
+    /// Recently read files, most recent last. Held only briefly.
     read_lately: Mutex<VecDeque<(LedgerId, File)>>,
     n_removals: AtomicU64,
 }
 
-/// Reads the bodies of one topic's runs, wherever they lie.
+/// Reader for the bodies of one topic's runs, whether they are inline or in a ledger file.
 pub(crate) struct Bodies<'a> {
     files: &'a Files,
     topic: TopicId,
-    /// The file that was read last, and its ledger.
+    /// The most recently read file and its ledger.
     open: Option<(LedgerId, File)>,
-    /// Before any was opened.
+    /// Removal count before any file was opened.
     n_removals: u64,
 }
 
@@ -91,20 +95,20 @@ impl<K> Weighter<K, Bytes> for Size {
 }
 
 impl Files {
-    /// Those in a folder, which is made if it is not there.
+    /// Opens the ledger files in a directory, creating the directory if necessary.
     pub(crate) fn open(folder: PathBuf) -> io::Result<Self> {
         if !folder.try_exists()? {
             fs::create_dir(&folder)?;
             sync_folder(&folder.join(".."))?;
         }
-        // Half of it is for what is read once and in order.
+        // Half of the cache is left for runs that are read once, sequentially.
         let options = OptionsBuilder::new()
             .estimated_items_capacity(KEPT_BYTES / FILED_RUN_BYTES)
             .weight_capacity(KEPT_BYTES as u64)
             .shards(1)
             .hot_allocation(0.5)
             .build()
-            .expect("both capacities are given");
+            .expect("both capacities are set");
         let kept =
             Cache::with_options(options, Size, DefaultHashBuilder::default(), DefaultLifecycle::default());
         Ok(Self {
@@ -122,26 +126,29 @@ impl Files {
         Bodies { files: self, topic, open: None, n_removals: self.n_removals() }
     }
 
-    /// Grows before a file goes. A snapshot of the engine keeps no file: who fails to read one, and finds that this has grown
-    /// since he looked what is there, looks again.
+    /// Returns a counter that increases before a file is removed. An engine snapshot does not keep ledger
+    /// files alive, so a reader whose read fails must retry if the counter has increased since it took its
+    /// snapshot.
     pub(crate) fn n_removals(&self) -> u64 {
         self.n_removals.load(Ordering::SeqCst)
     }
 
-    /// Removes the file of a ledger that is hidden, if it has one; durably.
+    /// Durably removes the file of a hidden ledger, if there is one.
     pub(crate) fn remove(&self, id: LedgerId) -> io::Result<()> {
         self.unlink(id)?;
         sync_folder(&self.folder_of(id.topic))
     }
 
-    /// The same for all of a topic's ledgers in front of one; `go_on` is asked before each. Gives back whether none is left.
+    /// Durably removes the files of all of a topic's ledgers below `floor`. Calls `should_continue` before
+    /// each file. Returns whether all were removed.
     pub(crate) fn remove_below(
         &self,
         topic: TopicId,
         floor: u64,
         go_on: &dyn Fn() -> bool,
     ) -> io::Result<bool> {
-        // Not by the rows of ledgers: a crash may leave a file whose ledger was never written down.
+        // List the directory instead of the ledger rows: a crash can leave a file whose ledger row was never
+        // persisted.
         let folder = self.folder_of(topic);
         for file in if_there(fs::read_dir(&folder))?.into_iter().flatten() {
             if let Ok(ledger) = file?.file_name().to_string_lossy().parse()
@@ -156,7 +163,7 @@ impl Files {
         sync_folder(&folder).map(|()| true)
     }
 
-    /// The same for all that a topic has.
+    /// Like [`remove_below`](Self::remove_below), for all of a topic's files and its directory.
     pub(crate) fn remove_topic(&self, topic: TopicId, go_on: &dyn Fn() -> bool) -> io::Result<bool> {
         let is_empty = self.remove_below(topic, u64::MAX, go_on)?;
         if is_empty && if_there(fs::remove_dir_all(self.folder_of(topic)))?.is_some() {
@@ -168,7 +175,8 @@ impl Files {
     fn unlink(&self, id: LedgerId) -> io::Result<()> {
         self.n_removals.fetch_add(1, Ordering::SeqCst);
         if_there(fs::remove_file(self.path(id)))?;
-        // A file that is open keeps its room: whoever has opened it until now does not leave it so.
+        // An open file keeps its disk space. The second increment stops readers that already opened it from
+        // caching the handle.
         self.n_removals.fetch_add(1, Ordering::SeqCst);
         while self.take_open(id).is_some() {}
         Ok(())
@@ -190,10 +198,11 @@ impl Files {
 }
 
 impl Bodies<'_> {
-    /// What producers sent of a run's entries, one behind the other.
+    /// Returns the concatenated payloads of a run's entries.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] when its file is gone, or does not hold what was written; when the disk cannot be read.
+    /// Returns [`StoreError::Damaged`] if the file is missing or its content is corrupt. Also fails if the
+    /// disk cannot be read.
     pub(crate) fn of(&mut self, run: &Run) -> Result<Bytes, StoreError> {
         match run.body() {
             Body::Here(bytes) => Ok(bytes.clone()),
@@ -210,12 +219,12 @@ impl Bodies<'_> {
         let own = self.open.take().filter(|(last, _)| *last == id).map(|(_, file)| file);
         let file = match own.or_else(|| files.take_open(id)) {
             Some(file) => file,
-            None => if_there(File::open(files.path(id)))?.ok_or_else(|| damaged("is not there"))?,
+            None => if_there(File::open(files.path(id)))?.ok_or_else(|| damaged("is missing"))?,
         };
         let (_, file) = self.open.insert((id, file));
         read_body(file, extent)?.ok_or_else(|| {
             damaged(&format!(
-                "does not hold what was written at bytes {} to {}",
+                "is corrupt at bytes {} to {}",
                 extent.position,
                 extent.end()
             ))
@@ -236,14 +245,14 @@ impl Drop for Bodies<'_> {
     }
 }
 
-/// A run's body; `None` if the file does not hold it.
+/// Reads a run's body. Returns `None` if it is truncated or corrupt.
 fn read_body(file: &File, extent: Extent) -> io::Result<Option<Bytes>> {
     Ok(read_at(file, extent.position, extent.length as usize)?.filter(|body| extent.is_of(body)))
 }
 
-/// So many bytes of a file; `None` if it ends before them.
+/// Reads `length` bytes at `position`. Returns `None` if the file is too short.
 pub(crate) fn read_at(file: &File, position: u64, length: usize) -> io::Result<Option<Bytes>> {
-    // Not `read_exact_at`, which wants them cleared first.
+    // `read_exact_at` would require zeroing the buffer first.
     let mut bytes = Vec::with_capacity(length);
     while bytes.len() < length {
         let position = position + bytes.len() as u64;
@@ -255,12 +264,12 @@ pub(crate) fn read_at(file: &File, position: u64, length: usize) -> io::Result<O
     Ok(Some(bytes.into()))
 }
 
-/// A topic has no folder before its first file, and none after its deletion.
+/// Ignores a missing directory: a topic has none before its first file or after its deletion.
 fn sync_folder(folder: &Path) -> io::Result<()> {
     if_there(File::open(folder))?.map_or(Ok(()), |folder| folder.sync_all())
 }
 
-/// `None` in place of "not found".
+/// Maps a "not found" error to `None`.
 fn if_there<T>(done: io::Result<T>) -> io::Result<Option<T>> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,43 +1,42 @@
-//! Whether the store takes writes, and until when it waits if it does not.
+//! Store health: whether writes are accepted and, if not, when the next retry is due.
 //!
-//! Asked by whoever is to tell others (a readiness address, a producer that comes), so it never waits for
-//! the disk.
+//! The readiness endpoint and producer creation query this state, so it never blocks on the disk.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The store takes no writes for now: one failed (a full disk, for one), and it has not been opened anew.
-/// What it is asked to write meanwhile is refused at once, and nothing of it is kept.
+/// The store is temporarily rejecting writes: a write failed, for example on a full disk, and the store has
+/// not been reopened yet. Writes in the meantime are rejected immediately, and nothing of them is stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("storage is paused: {cause}, next try in {} s", seconds(*retry_in))]
+#[error("storage is paused: {cause}; retrying in {} s", seconds(*retry_in))]
 pub struct Paused {
-    /// What failed last.
+    /// The most recent failure.
     pub cause: Arc<str>,
-    /// When the store will try again by itself, from now; zero while it tries.
+    /// Time until the next automatic retry. It is zero while a retry is in progress.
     pub retry_in: Duration,
 }
 
-/// The cause while the disk is full but for its reserve.
-pub(crate) const FULL: &str = "the disk is full (to acknowledge, delete or offload makes room)";
+/// The cause that is reported while the disk is full except for the reserve.
+pub(crate) const FULL: &str = "the disk is full (acknowledge, delete or offload messages to free space)";
 
 impl Paused {
-    /// Whether cursors and records are refused, too, and not entries alone.
+    /// Returns whether cursor and record writes are rejected too, and not only appends.
     pub fn is_of_everything(&self) -> bool {
         *self.cause != *FULL
     }
 }
 
-/// At least one: "0 s" would be over before it is read.
+/// Rounds up to at least one second, because "0 s" would be out of date before it is read.
 fn seconds(retry_in: Duration) -> u64 {
     retry_in.as_millis().div_ceil(1000).try_into().unwrap_or(u64::MAX).max(1)
 }
 
-/// What is known of it, for whoever asks.
+/// Shared health state of the store.
 #[derive(Default)]
 pub(crate) struct Health {
-    /// Held for moments. The cause, and when the next try is due.
+    /// The cause of the failure and the time of the next retry. Held only briefly.
     failure: Mutex<Option<(Arc<str>, Instant)>>,
 }
 
@@ -68,10 +67,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_why_and_for_how_long() {
+    fn message_contains_cause_and_retry_delay() {
         for (millis, seconds) in [(0, 1), (400, 1), (1000, 1), (1001, 2), (9999, 10)] {
             let paused = Paused { cause: "no space".into(), retry_in: Duration::from_millis(millis) };
-            let text = format!("storage is paused: no space, next try in {seconds} s");
+            let text = format!("storage is paused: no space; retrying in {seconds} s");
             assert_eq!(paused.to_string(), text);
         }
     }

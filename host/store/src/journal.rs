@@ -1,15 +1,16 @@
-//! The tail of the engine's journal, looked at before the engine reads it.
+//! Torn-tail repair for the engine's journal. It runs before the engine opens the journal.
 //!
-//! After a crash of the machine the end of the journal may be torn: a write that was not synced is there
-//! in part, in any order of its pages. The engine cuts a tail that ends early, silently, but refuses to
-//! open when the tail's length is right and its bytes are not. So we walk over the whole writes
-//! first, cut what follows the last of them, and say so.
+//! After a power failure, the end of the journal may be torn: an arbitrary subset of the pages of an unsynced
+//! write reached the disk. The engine silently truncates a tail that is too short, but refuses to open if the
+//! tail has the right length and the wrong content. This module therefore scans the complete writes first,
+//! truncates everything after the last one, and reports that.
 //!
-//! *Torn* has to be told from *damaged*. A write that is synced before the next one begins says so, and so at most one
-//! that says so can be unsynced when the machine ends. A broken write with two or more of them behind it was synced
-//! once: that is damage, and cutting there would lose what was acknowledged. Then we refuse and name the place.
+//! A *torn* tail must be distinguished from *corruption*. A write that is synced before the next one begins
+//! carries a sync marker, so at most one marked write can be unsynced at a power failure. If two or more
+//! marked writes follow an invalid write, the invalid one had been synced. That is corruption, and truncating
+//! there would lose acknowledged data, so the store refuses to open and reports the offset.
 //!
-//! Only the newest journal can be torn: the engine syncs one before it begins the next.
+//! Only the newest journal can be torn, because the engine syncs a journal before it starts the next one.
 
 use std::fs::{self, File};
 use std::hash::Hasher;
@@ -21,14 +22,15 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::disk::{ENTRIES_ID, SYNCED};
 use crate::store::StoreError;
 
-/// What ends each write.
+/// Magic bytes at the end of each write.
 const TRAILER: [u8; 4] = *b"FJL\x03";
-/// Begin of a write: tag, number of items, sequence number.
+/// Size of a write's start marker: tag, item count, sequence number.
 const START_BYTES: u64 = 1 + 4 + 8;
-/// End of a write: tag, checksum, trailer.
+/// Size of a write's end marker: tag, checksum, trailer.
 const END_BYTES: u64 = 1 + 8 + 4;
 
-/// From this format on writes say that they are synced. Before, those with entries are taken to be.
+/// First data format with sync markers. In earlier formats, every write that contains entries is assumed to
+/// be synced.
 const SAYS_SYNCED: u32 = 5;
 
 const TAG_START: u8 = 1;
@@ -36,8 +38,8 @@ const TAG_ITEM: u8 = 2;
 const TAG_END: u8 = 3;
 const TAG_CLEAR: u8 = 4;
 
-/// Cuts what follows the last whole write of the newest journal in `engine`. Returns a sentence if there
-/// was something but zeros, which the engine allocates ahead. `format` is that of the folder.
+/// Truncates the newest journal in `engine` after its last complete write. Returns a message if the tail
+/// contained anything but the zeros that the engine preallocates. `format` is the data directory's format.
 pub(crate) fn cut_torn_tail(engine: &Path, format: u32) -> Result<Option<String>, StoreError> {
     let Some(path) = newest_journal(engine)? else { return Ok(None) };
     let file = File::options().read(true).write(true).open(&path)?;
@@ -50,7 +52,8 @@ pub(crate) fn cut_torn_tail(engine: &Path, format: u32) -> Result<Option<String>
     let Some(torn) = journal.bytes_until_zeros(whole)? else { return Ok(None) };
     if journal.syncs_after(whole + 1)? > 1 {
         return Err(StoreError::damaged(&format!(
-            "journal {} is broken at byte {whole}, and what was written later is whole: this is no torn tail",
+            "journal {} is corrupt at byte {whole} but later writes are intact, so this is not a \
+                 torn tail",
             path.display()
         )));
     }
@@ -59,7 +62,8 @@ pub(crate) fn cut_torn_tail(engine: &Path, format: u32) -> Result<Option<String>
     file.sync_all()?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     Ok(Some(format!(
-        "cut an unfinished write, never acknowledged, from the end of journal {name}: bytes {whole} to {}",
+        "truncated an incomplete, unacknowledged write at the end of journal {name}: bytes {whole} \
+             to {}",
         whole + torn
     )))
 }
@@ -86,8 +90,8 @@ struct Journal {
 }
 
 impl Journal {
-    /// Reads one write. `None` if none that is whole begins here; then the position means nothing.
-    /// Otherwise whether it was synced before the next one was written.
+    /// Reads one write and returns whether it was synced before the next one began. Returns `None` if no
+    /// complete write starts here; the position is then unspecified.
     fn write(&mut self) -> Result<Option<bool>, StoreError> {
         let Some(head) = self.take::<{ START_BYTES as usize }>()? else { return Ok(None) };
         if head[0] != TAG_START {
@@ -108,7 +112,7 @@ impl Journal {
         Ok(whole.then_some(is_synced))
     }
 
-    /// Reads one item and adds it to the checksum. Returns whether a write that has it is synced.
+    /// Reads one item and adds it to the checksum. Returns whether the item marks its write as synced.
     fn item(&mut self, checksum: &mut Xxh3) -> Result<Option<bool>, StoreError> {
         let Some([tag]) = self.take::<1>()? else { return Ok(None) };
         checksum.update(&[tag]);
@@ -119,7 +123,7 @@ impl Journal {
                 Ok(Some(false))
             }
             TAG_ITEM => {
-                // Kind, compression, table, length of the key, of the value, of the value as it lies here.
+                // Value type, compression, table ID, key length, value length, stored value length.
                 let Some(head) = self.take::<{ 1 + 1 + 8 + 2 + 4 + 4 }>()? else { return Ok(None) };
                 checksum.update(&head);
                 let [_, _, t0, t1, t2, t3, t4, t5, t6, t7, k0, k1, _, _, _, _, v0, v1, v2, v3] = head;
@@ -144,7 +148,7 @@ impl Journal {
         Ok(self.fill(&mut bytes)?.then_some(bytes))
     }
 
-    /// Gives back whether the journal has so many bytes more.
+    /// Fills `bytes`. Returns false if the journal is too short.
     fn fill(&mut self, bytes: &mut [u8]) -> Result<bool, StoreError> {
         let after = self.position + bytes.len() as u64;
         if after > self.length {
@@ -176,7 +180,7 @@ impl Journal {
         Ok(())
     }
 
-    /// The bytes from `position` up to the last one that is not zero; `None` if all are.
+    /// Returns the number of bytes from `position` through the last non-zero byte, or `None` if all are zero.
     fn bytes_until_zeros(&mut self, position: u64) -> Result<Option<u64>, StoreError> {
         self.seek(position)?;
         let (mut at, mut last) = (position, None);
@@ -193,7 +197,7 @@ impl Journal {
         }
     }
 
-    /// Counts whole writes that were synced and begin right after a trailer at or behind `position`.
+    /// Counts the complete, synced writes that start directly after a trailer at or after `position`.
     fn syncs_after(&mut self, position: u64) -> Result<usize, StoreError> {
         let mut syncs = 0;
         let mut from = position;
@@ -208,7 +212,7 @@ impl Journal {
         Ok(syncs)
     }
 
-    /// The place after the next trailer at or behind `position`.
+    /// Returns the offset after the first trailer at or after `position`.
     fn after_trailer(&mut self, position: u64) -> Result<Option<u64>, StoreError> {
         self.seek(position)?;
         let mut window = [0_u8; 4];

@@ -1,10 +1,12 @@
-//! The bytes of keys and values: data format 7. (Format 1 had no rows, format 2 no offloaded ledgers, format 3 a key for
-//! each entry, format 4 no files of ledgers, format 5 no filter state in cursors, format 6 no
-//! aliased parts; what they have is read as it is.)
+//! On-disk encoding of keys and values: data format 7.
 //!
-//! Numbers in keys are big-endian, so that their order is the order of the bytes. A change of anything
-//! here is a new [`FORMAT`](crate::store::FORMAT); what was added so that an earlier weir passes over it (rows of
-//! ledgers, a topic's floor) is not.
+//! Older formats are read as they are. Format 1 had no quarantine rows, format 2 no offloaded ledgers, format
+//! 3 one key per entry, format 4 no ledger files, format 5 no filter state in cursors, and format 6 no
+//! aliased parts.
+//!
+//! Numbers in keys are big-endian, so byte order equals numeric order. Any change here requires a new
+//! [`FORMAT`](crate::store::FORMAT), except for additions that earlier weir versions ignore (ledger rows and
+//! a topic's floor).
 
 use std::ops::{Bound, RangeInclusive};
 
@@ -25,16 +27,18 @@ pub(crate) use ledger::{Row, decode_ledger_key, ledger_key};
 pub(crate) use object::{ObjectRow, decode_object_key, object_key};
 pub(crate) use run::{Body, Entries, FILED_RUN_BYTES, HEADER_BYTES, NewRun, RUN_BYTES, Run};
 
-/// Topic, ledger, entry: eight bytes each.
+/// Size of an entry key: topic, ledger and entry, eight bytes each.
 pub(crate) const ENTRY_KEY_BYTES: usize = 24;
 
-/// The longest key of a record or cursor, in bytes: clients choose names, the engine takes 65,535.
+/// Maximum size of a record or cursor key, in bytes. Clients choose the names, and the engine's limit is
+/// 65,535.
 pub(crate) const MAX_KEY_BYTES: usize = 32 * 1024;
 
-/// What a row's key has beside the subscription's name: topic, length of the name, ledger, entry, index.
+/// Size of a quarantine row's key without the subscription name: topic, name length, ledger, entry, batch
+/// index.
 pub(crate) const ROW_KEY_BYTES: usize = 8 + 2 + PLACE_BYTES;
 
-/// Ledger, entry, index, at the end of a row's key.
+/// Size of the ledger, entry and batch index at the end of a quarantine row's key.
 const PLACE_BYTES: usize = 8 + 8 + 4;
 
 const ROW_LAYOUT: u8 = 0;
@@ -42,17 +46,17 @@ const ROW_LAYOUT: u8 = 0;
 const TOPIC_LIVE: u8 = 0;
 const TOPIC_DELETING: u8 = 1;
 
-/// What is noted of a topic that has, or had, entries.
+/// Stored state of a topic that has or had entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TopicState {
-    /// It is there from this floor on.
+    /// The topic exists, and its ledgers start at this floor.
     Live(Floor),
-    /// Its deletion began.
+    /// Deletion of the topic has started.
     Deleting,
 }
 
-/// The state of a topic that is there: a byte, and once ledgers of it were deleted the first that is left
-/// and whether something may lie below.
+/// Encodes the state of a live topic: one tag byte. Once ledgers have been trimmed, the tag is followed by
+/// the first remaining ledger and a flag for whether data may remain below it.
 pub(crate) fn live_topic(floor: Floor) -> Vec<u8> {
     let mut value = vec![TOPIC_LIVE];
     if floor != Floor::default() {
@@ -62,7 +66,7 @@ pub(crate) fn live_topic(floor: Floor) -> Vec<u8> {
     value
 }
 
-/// The state of a topic that is being deleted.
+/// Encodes the state of a topic that is being deleted.
 pub(crate) fn deleting_topic() -> Vec<u8> {
     vec![TOPIC_DELETING]
 }
@@ -76,7 +80,7 @@ pub(crate) fn decode_topic(value: &[u8]) -> Result<TopicState, StoreError> {
             let floor = Floor { ledger: input.u64_be()?, pending: input.u8()? != 0 };
             Ok(TopicState::Live(floor))
         }
-        _ => Err(StoreError::damaged("a topic's state is of an unknown layout")),
+        _ => Err(StoreError::damaged("a topic state has an unknown layout")),
     }
 }
 
@@ -84,7 +88,7 @@ pub(crate) fn topic_key(topic: TopicId) -> [u8; 8] {
     topic.0.to_be_bytes()
 }
 
-/// The topic of a key that begins with one.
+/// Decodes the topic ID at the start of a key.
 pub(crate) fn decode_topic_key(key: &[u8]) -> Result<TopicId, StoreError> {
     Input(key).u64_be().map(TopicId)
 }
@@ -103,7 +107,8 @@ pub(crate) fn decode_entry_key(key: &[u8]) -> Result<Position, StoreError> {
     Ok(Position { ledger: input.u64_be()?, entry: input.u64_be()? })
 }
 
-/// The key of a record: the table's length and name, then the key, so that no table begins another.
+/// Encodes a record key: table name length, table name, key. The length keeps one table from being a prefix
+/// of another.
 pub(crate) fn record_key(table: &str, key: &str) -> Result<Vec<u8>, StoreError> {
     let bytes = 2 + table.len() + key.len();
     let table_length = u16::try_from(table.len()).ok().filter(|_| bytes <= MAX_KEY_BYTES);
@@ -128,8 +133,8 @@ pub(crate) fn cursor_key(topic: TopicId, subscription: &str) -> Result<Vec<u8>, 
     Ok(encoded)
 }
 
-/// What the keys of a subscription's rows begin with. The name's length stands before it, so that no name
-/// begins another.
+/// Returns the key prefix of a subscription's quarantine rows. The name is preceded by its length, so that no
+/// name is a prefix of another.
 pub(crate) fn row_prefix(topic: TopicId, subscription: &str) -> Result<Vec<u8>, StoreError> {
     let bytes = ROW_KEY_BYTES + subscription.len();
     let length = u16::try_from(subscription.len()).ok().filter(|_| bytes <= MAX_KEY_BYTES);
@@ -152,7 +157,7 @@ pub(crate) fn row_key(prefix: &[u8], place: MessagePlace) -> Vec<u8> {
     key
 }
 
-/// The keys of the rows behind a place; of all rows without one.
+/// Returns the key range of the rows after `after`, or of all rows if it is `None`.
 pub(crate) fn rows_after(prefix: &[u8], after: Option<MessagePlace>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
     const FIRST: Position = Position { ledger: 0, entry: 0 };
     const LAST: Position = Position { ledger: u64::MAX, entry: u64::MAX };
@@ -164,7 +169,7 @@ pub(crate) fn rows_after(prefix: &[u8], after: Option<MessagePlace>) -> (Bound<V
     (from, Bound::Included(key(LAST, u32::MAX)))
 }
 
-/// The keys of the rows of one entry.
+/// Returns the key range of one entry's rows.
 pub(crate) fn rows_of_entry(prefix: &[u8], position: Position) -> RangeInclusive<Vec<u8>> {
     let key = |index| row_key(prefix, MessagePlace { position, index });
     key(0)..=key(u32::MAX)
@@ -172,14 +177,14 @@ pub(crate) fn rows_of_entry(prefix: &[u8], position: Position) -> RangeInclusive
 
 pub(crate) fn decode_row_key(key: &[u8]) -> Result<MessagePlace, StoreError> {
     let Some((_, place)) = key.split_last_chunk::<PLACE_BYTES>() else {
-        return Err(StoreError::damaged("a row's key ends too early"));
+        return Err(StoreError::damaged("a quarantine row key is truncated"));
     };
     let mut input = Input(place);
     let position = Position { ledger: input.u64_be()?, entry: input.u64_be()? };
     Ok(MessagePlace { position, index: u32::from_be_bytes(input.take()?) })
 }
 
-/// A row as bytes; its texts as long as they may be.
+/// Encodes a quarantine row, truncating its strings to their limits.
 pub(crate) fn encode_row(row: &quarantine::Row) -> Vec<u8> {
     let mut value = vec![ROW_LAYOUT];
     value.extend_from_slice(&row.messages.to_le_bytes());
@@ -205,7 +210,7 @@ pub(crate) fn decode_row(value: &[u8]) -> Result<quarantine::Row, StoreError> {
     let mut input = Input(value);
     match input.u8()? {
         ROW_LAYOUT => {}
-        _ => return Err(StoreError::damaged("a row begins with an unknown layout")),
+        _ => return Err(StoreError::damaged("a quarantine row has an unknown layout")),
     }
     let row = quarantine::Row {
         messages: u32::from_le_bytes(input.take()?),
@@ -218,7 +223,7 @@ pub(crate) fn decode_row(value: &[u8]) -> Result<quarantine::Row, StoreError> {
         sha256: input.text()?,
         reason: input.text()?,
     };
-    if input.0.is_empty() { Ok(row) } else { Err(StoreError::damaged("a row ends too late")) }
+    if input.0.is_empty() { Ok(row) } else { Err(StoreError::damaged("a quarantine row has trailing bytes")) }
 }
 
 fn put_position(value: &mut Vec<u8>, position: Position) {
@@ -226,13 +231,13 @@ fn put_position(value: &mut Vec<u8>, position: Position) {
     value.extend_from_slice(&position.entry.to_le_bytes());
 }
 
-/// What is left to read of a value that we wrote.
+/// Decoder for the remaining bytes of a stored value.
 struct Input<'a>(&'a [u8]);
 
 impl Input<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
         let Some((head, rest)) = self.0.split_first_chunk::<N>() else {
-            return Err(StoreError::damaged("a stored value ends too early"));
+            return Err(StoreError::damaged("a stored value is truncated"));
         };
         self.0 = rest;
         Ok(*head)
@@ -258,10 +263,10 @@ impl Input<'_> {
     fn text(&mut self) -> Result<String, StoreError> {
         let length = u16::from_le_bytes(self.take()?);
         let Some((head, rest)) = self.0.split_at_checked(length.into()) else {
-            return Err(StoreError::damaged("a stored text ends too early"));
+            return Err(StoreError::damaged("a stored string is truncated"));
         };
         self.0 = rest;
-        String::from_utf8(head.to_vec()).map_err(|_not_text| StoreError::damaged("a stored text is none"))
+        String::from_utf8(head.to_vec()).map_err(|_not_text| StoreError::damaged("a stored string is not valid UTF-8"))
     }
 }
 
@@ -277,7 +282,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_row_survives_encoding(
+        fn quarantine_row_round_trips(
             (messages, times, since, at) in any::<(u32, u32, u64, u64)>(),
             words in prop::array::uniform4(".{0,40}"),
             reason in ".{0,200}",
@@ -288,14 +293,14 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_row_or_an_error(bytes in prop::collection::vec(0_u8..4, 0..80)) {
+        fn decoding_arbitrary_bytes_round_trips_or_fails(bytes in prop::collection::vec(0_u8..4, 0..80)) {
             if let Ok(row) = decode_row(&bytes) {
                 prop_assert_eq!(encode_row(&row), bytes);
             }
         }
 
         #[test]
-        fn row_keys_sort_as_their_places(a in (positions(), 0_u32..4), b in (positions(), 0_u32..4)) {
+        fn row_keys_sort_by_message_position(a in (positions(), 0_u32..4), b in (positions(), 0_u32..4)) {
             let prefix = row_prefix(TopicId(7), "s").unwrap();
             let place = |(position, index)| MessagePlace { position, index };
             let key = |at| row_key(&prefix, place(at));
@@ -304,14 +309,14 @@ mod tests {
         }
 
         #[test]
-        fn entry_keys_sort_as_topic_and_position(a in (0_u64..3, positions()), b in (0_u64..3, positions())) {
+        fn entry_keys_sort_by_topic_and_position(a in (0_u64..3, positions()), b in (0_u64..3, positions())) {
             let key = |(topic, position)| entry_key(TopicId(topic), position);
             prop_assert_eq!(key(a).cmp(&key(b)), a.cmp(&b));
         }
     }
 
     #[test]
-    fn a_row_keeps_as_much_of_its_texts_as_there_is_room_for() {
+    fn long_row_strings_are_truncated() {
         let word = "ü".repeat(MAX_WORD_BYTES);
         let row = quarantine::Row {
             messages: 1,
@@ -326,11 +331,11 @@ mod tests {
         };
         let kept = decode_row(&encode_row(&row)).unwrap();
         assert_eq!(kept.class, "ü".repeat(MAX_WORD_BYTES / 2));
-        assert_eq!(kept.reason.len(), MAX_REASON_BYTES - 1, "no character is cut in two");
+        assert_eq!(kept.reason.len(), MAX_REASON_BYTES - 1, "truncation respects character boundaries");
     }
 
     #[test]
-    fn a_subscription_is_not_the_beginning_of_another() {
+    fn subscription_prefixes_do_not_overlap() {
         let prefix = |name| row_prefix(TopicId(1), name).unwrap();
         assert!(!prefix("ss").starts_with(&prefix("s")));
         let error = row_prefix(TopicId(1), &"x".repeat(MAX_KEY_BYTES)).unwrap_err();
@@ -338,12 +343,12 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_not_the_beginning_of_another() {
+    fn table_prefixes_do_not_overlap() {
         assert_ne!(record_key("topic", "s/a").unwrap(), record_key("topics", "/a").unwrap());
     }
 
     #[test]
-    fn a_name_that_the_engine_would_not_take_is_refused() {
+    fn overlong_key_is_rejected() {
         let error = record_key("topics", &"x".repeat(MAX_KEY_BYTES)).unwrap_err();
         assert!(matches!(error, StoreError::KeyTooLong { .. }), "{error}");
     }

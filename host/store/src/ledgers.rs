@@ -1,12 +1,12 @@
-//! Ledgers: the pieces in which a topic's entries are kept, closed, listed and deleted.
+//! Ledgers: the segments in which a topic's entries are stored, closed, listed and deleted.
 //!
-//! Each has a row (`layout/ledger.rs`): when it was begun and closed, what the topic took before it, and what
-//! it holds. The last ledger of a topic is open, and its row says nothing of what it holds: that is asked of
-//! its entries, so that an append writes no row. A row is written in the batch that brings the ledger's first
-//! entry, and again in the batch that brings the first of the next one.
+//! Each ledger has a row (`layout/ledger.rs`) with its creation and close times, the topic's cumulative
+//! counts before it, and its own counts. A topic's last ledger is open. Its row has no counts of its own;
+//! they are derived from its entries, so that an append does not need to write the row. A row is written in
+//! the batch with the ledger's first entry, and again in the batch with the next ledger's first entry.
 //!
-//! Folders made before there were rows get them when somebody asks (`rows`). What is deleted is first marked,
-//! then removed (`trim`).
+//! Data directories that predate ledger rows get them on first access (`rows`). Deleted ledgers are first
+//! marked and then removed (`trim`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,40 +22,43 @@ mod model;
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// A ledger of a topic.
+/// Information about one ledger of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedgerInfo {
-    /// Its number; a topic's ledgers have growing ones, with gaps.
+    /// Ledger ID. A topic's ledger IDs increase, with gaps.
     pub ledger: u64,
-    /// When it was begun, in milliseconds since 1970. Of one that was made by a weir that did not write this
-    /// down: when it was first looked at.
+    /// Creation time, in milliseconds since the Unix epoch. For a ledger from a weir version that did not
+    /// record it, this is the time of first access.
     pub created_at: u64,
-    /// When it was closed, in the same way; `None` for the topic's last one.
+    /// Close time, in the same unit. It is `None` for the topic's last ledger.
     pub closed_at: Option<u64>,
-    /// What is in it: its durable entries, their messages, and the producers' bytes.
+    /// The ledger's durable entries, their messages and their payload bytes.
     pub holds: Counts,
-    /// Whether it lies in an object store, and since when; `None` if not.
+    /// Offload details, or `None` if the ledger is not in an object store.
     pub offloaded: Option<Offloaded>,
 }
 
-/// When the open ledger is closed, besides the number of its entries
-/// ([`Options::max_entries_per_ledger`](crate::Options::max_entries_per_ledger)). One without entries never is.
+/// Conditions for closing the open ledger, in addition to its entry count
+/// ([`Options::max_entries_per_ledger`](crate::Options::max_entries_per_ledger)). An empty ledger is never
+/// closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rolling {
-    /// Once it holds so many bytes. Pulsar: `managedLedgerMaxSizePerLedgerMbytes`, 2048.
+    /// Size in bytes at which a ledger is closed. Pulsar: `managedLedgerMaxSizePerLedgerMbytes`, 2048.
     pub max_bytes: u64,
-    /// Once it is so old. Pulsar: `managedLedgerMaxLedgerRolloverTimeMinutes`, 240.
+    /// Age at which a ledger is closed. Pulsar: `managedLedgerMaxLedgerRolloverTimeMinutes`, 240.
     pub max_age: Duration,
-    /// But not before it is so old, however full. Pulsar: `managedLedgerMinLedgerRolloverTimeMinutes`, 10.
+    /// Age before which a ledger is not closed, even if it is full. Pulsar:
+    /// `managedLedgerMinLedgerRolloverTimeMinutes`, 10.
     pub min_age: Duration,
 }
 
 impl Rolling {
-    /// By the number of entries alone, at once.
+    /// Rolls over by entry count only, with no minimum age.
     pub const BY_ENTRIES: Self =
         Self { max_bytes: u64::MAX, max_age: Duration::MAX, min_age: Duration::ZERO };
 
-    /// Whether a ledger that holds this is to be closed before the next entry. `age` is in milliseconds.
+    /// Returns whether a ledger with these contents must be closed before the next entry. `age` is in
+    /// milliseconds.
     pub(crate) fn is_full(&self, holds: Counts, max_entries: u64, age: u64) -> bool {
         let age = Duration::from_millis(age);
         holds.entries > 0
@@ -65,7 +68,7 @@ impl Rolling {
 }
 
 impl Default for Rolling {
-    /// Pulsar's.
+    /// Returns Pulsar's defaults.
     fn default() -> Self {
         Self {
             max_bytes: 2048 << 20,
@@ -75,22 +78,22 @@ impl Default for Rolling {
     }
 }
 
-/// What [`EntryLog::roll`](crate::EntryLog::roll) is to do.
+/// Condition for [`EntryLog::roll`](crate::EntryLog::roll).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Roll {
-    /// Close the ledger if it is as full or as old as [`Rolling`] says: for topics that take no entries.
+    /// Close the ledger if the [`RolloverPolicy`] requires it. This is for topics that receive no entries.
     IfDue,
-    /// Close it if it has an entry.
+    /// Close the ledger unless it is empty.
     Now,
 }
 
-/// Tells the time, in milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 pub(crate) fn system_clock() -> Clock {
     Arc::new(|| {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        // A clock before 1970 is no clock; ages are then nothing.
+        // A clock before 1970 is invalid. All ages are then zero.
         since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     })
 }

@@ -1,29 +1,30 @@
-//! Ledgers, cursors and metadata on local disk. Knows no protocol and no extension.
+//! Local storage for ledgers, cursors and metadata. It knows nothing about protocols or extensions.
 //!
-//! Entries lie behind [`EntryLog`], so that measuring may choose another engine for them; metadata and
-//! cursors are records by table and key. All of it is one engine (fjall, a log-structured tree) in one
-//! folder, written through one journal; but what one ledger gets in bulk lies in a file of its own:
+//! Entries are accessed through [`EntryLog`], so that their engine can be replaced if benchmarks justify it.
+//! Metadata and cursors are records addressed by table and key. Everything is stored in one engine (fjall, an
+//! LSM tree) with one directory and one journal, except that bulk data for a ledger goes into a separate
+//! file.
 //!
-//! | file | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`entries`] | the seam: what an entry is, what a log of entries does |
-//! | [`ledgers`] | ledgers: when one is closed, what is known of it, deleting |
-//! | [`records`] | metadata as JSON, and cursors |
-//! | [`quarantine`] | messages that were set aside for a subscription |
-//! | [`store`] | opening, format, errors |
-//! | [`object`] | a ledger as one object, for an object store |
-//! | [`offload`] | ledgers to the object store, and reading from there |
-//! | `log` | the seam's implementation: a queue in front of one writer, reads beside it |
-//! | `room` | room for what waits to be written, for whom publishers wait |
-//! | `traffic` | appends come first on a machine that others have much to do on |
-//! | `neighbours` | which topics have come lately |
-//! | `aside` | threads for work that nobody waits for |
-//! | `writer` | the writing thread: positions, group commit, one fsync a group |
-//! | `disk` | the engine: commit, failure and reopening |
-//! | `files` | files of ledgers: writing, reading, recovery |
-//! | `health` | whether writes are taken, for whoever asks |
-//! | `journal` | cutting a torn tail before the engine reads it |
-//! | `layout` | bytes of keys and values |
+//! | [`entries`] | Entry types and the [`EntryLog`] trait |
+//! | [`ledgers`] | Ledger rollover, listing and trimming |
+//! | [`records`] | JSON metadata and cursors |
+//! | [`quarantine`] | Quarantined messages of each subscription |
+//! | [`store`] | Opening, data format and errors |
+//! | [`object`] | Format of an offloaded ledger |
+//! | [`offload`] | Offloading ledgers to an object store and reading them back |
+//! | `log` | The [`EntryLog`] implementation: a queue, one writer and concurrent reads |
+//! | `write_budget` | Memory budget for pending appends, which applies backpressure to publishers |
+//! | `io_throttle` | Throttling of background work in favour of appends |
+//! | `recent_topics` | Tracking of recently active topics |
+//! | `background_pool` | Low-priority threads for background work |
+//! | `writer` | The writer thread: position assignment and group commit, with one fsync per group |
+//! | `engine` | Commits, failure handling and reopening of the engine |
+//! | `ledger_files` | Writing, reading and recovery of ledger files |
+//! | `health` | Whether writes are currently accepted |
+//! | `journal` | Torn-tail repair before the engine opens its journal |
+//! | `layout` | On-disk encoding of keys and values |
 
 mod aside;
 mod disk;

@@ -1,4 +1,4 @@
-//! [`EntryLog`] on the engine: appends go to the writer's queue, reads go to the engine at once.
+//! The [`EntryLog`] implementation. Appends go to the writer's queue, and reads go directly to the engine.
 
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
@@ -19,7 +19,7 @@ use crate::store::{Options, StoreError};
 use crate::traffic::Traffic;
 use crate::writer::{Append, Bulk, Deleted, Placing, Queue, Syncer, Tails, Writer};
 
-/// The engine's limit for a value, less our header.
+/// The engine's value size limit minus the run header.
 const MAX_ENTRY_BYTES: usize = u32::MAX as usize - HEADER_BYTES;
 
 pub(crate) const LAST: Position = Position { ledger: u64::MAX, entry: u64::MAX };
@@ -31,16 +31,16 @@ pub(crate) struct Log {
     deleted: Arc<Deleted>,
     floors: Arc<Floors>,
     pub(crate) tiers: Arc<Tiers>,
-    /// Where ledgers are offloaded to, once that was said.
+    /// The object store, once it has been configured.
     pub(crate) objects: OnceLock<Objects>,
     rolling: Arc<RwLock<Rolling>>,
     writer: Option<JoinHandle<()>>,
-    /// Held while a topic's number is taken; nothing else is locked inside but the disk.
+    /// Held while a topic ID is allocated. Only the disk lock is taken while it is held.
     pub(crate) new_topic: Mutex<()>,
 }
 
 impl Log {
-    /// Starts the writer. Nothing is seen of the topics, and the ledgers, that are being deleted.
+    /// Starts the writer thread. Topics and ledgers that are being deleted stay hidden.
     pub(crate) fn start(
         disk: Arc<Disk>,
         options: &Options,
@@ -81,13 +81,14 @@ impl Log {
         *self.rolling.write() = rolling;
     }
 
-    /// The first position of a topic that is not deleted, or `from` if that comes later.
+    /// Returns `from`, or the position of the topic's floor if that is later.
     pub(crate) fn not_below_floor(&self, topic: TopicId, from: Position) -> Position {
         let floor = self.floors.read().get(&topic).map_or(0, |floor| floor.ledger);
         from.max(Position { ledger: floor, entry: 0 })
     }
 
-    /// The first ledger of a topic that may be there, once each has a row; `None` if the topic is deleted.
+    /// Ensures that every ledger of a topic has a row, and returns the topic's floor. Returns `None` if the
+    /// topic is deleted.
     fn first_ledger(&self, topic: TopicId) -> Result<Option<u64>, StoreError> {
         if self.is_deleted(topic) {
             return Ok(None);
@@ -98,26 +99,27 @@ impl Log {
         Ok(Some(self.not_below_floor(topic, FIRST).ledger))
     }
 
-    /// Has the writer do something between two groups, and waits for it.
+    /// Runs `work` on the writer thread between two group commits, and waits for the result.
     pub(crate) fn on_writer<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Writer) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (answer, answered) = crossbeam_channel::bounded(1);
-        // Who asked waits below.
+        // The receiver stays alive because the caller blocks on it below.
         self.queue.run(Box::new(move |writer| drop(answer.send(work(writer)))));
-        // The writer answers all that is queued before it ends.
+        // The writer completes all queued work before it exits.
         answered.recv().map_err(|_writer_gone| StoreError::Closed)?
     }
 
-    /// The position behind an entry, or the first; `None` if the topic is deleted.
+    /// Returns the position after `after`, or the first position if `after` is `None`. Returns `None` if the
+    /// topic is deleted.
     fn behind(&self, topic: TopicId, after: Option<Position>) -> Option<Position> {
         let first = self.not_below_floor(topic, FIRST);
         let next = |after: Position| Position { entry: after.entry.saturating_add(1), ..after };
         (!self.is_deleted(topic)).then(|| after.map_or(first, next).max(first))
     }
 
-    /// What is appended durably.
+    /// Returns the tracker of durable append traffic.
     pub(crate) fn traffic(&self) -> &Arc<Traffic> {
         &self.queue.traffic
     }
@@ -213,9 +215,10 @@ impl Drop for Log {
     fn drop(&mut self) {
         self.queue.close();
         let Some(writer) = self.writer.take() else { return };
-        // The last holder may be a callback, which runs on the writer: it ends by itself then.
+        // The last reference may be dropped by a callback on the writer thread, which cannot join itself and
+        // exits on its own.
         if writer.thread().id() != thread::current().id() && writer.join().is_err() {
-            tracing::error!("the store's writer had panicked");
+            tracing::error!("the store's writer thread panicked");
         }
     }
 }

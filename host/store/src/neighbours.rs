@@ -1,29 +1,30 @@
-//! Who else is there: a topic with much to do makes room for others only if they have come lately.
+//! Tracking of recently active topics. A busy topic yields to other topics only if they were active recently.
 
 use std::time::{Duration, Instant};
 
 use crate::entries::TopicId;
 
-/// The topics that have had something to do lately. Two of them are enough to know of one other than any; so it does not grow.
+/// The two most recently active topics. Two are enough to tell whether any topic other than a given one was
+/// active, so the size is constant.
 #[derive(Default)]
 pub struct Neighbours {
     last: Option<(TopicId, Instant)>,
-    /// The last one that is another topic.
+    /// The most recently active topic other than the one in `last`.
     before: Option<(TopicId, Instant)>,
 }
 
 impl Neighbours {
-    /// Who has come within this time may come again at any moment.
+    /// A topic that was active within this window is expected to be active again soon.
     pub const LATELY: Duration = Duration::from_secs(1);
 
-    /// A topic has come.
+    /// Records activity on a topic.
     pub fn note(&mut self, topic: TopicId, now: Instant) {
         if let Some(other) = self.last.replace((topic, now)).filter(|(last, _)| *last != topic) {
             self.before = Some(other);
         }
     }
 
-    /// Whether another topic than this one has come lately.
+    /// Returns whether a topic other than `topic` was active recently.
     pub fn are_beside(&self, topic: TopicId, now: Instant) -> bool {
         self.last.iter().chain(&self.before).any(|(other, at)| *other != topic && now < *at + Self::LATELY)
     }
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_his_own_neighbour_or_makes_another_one_forgotten() {
+    fn only_other_topics_count_and_a_busy_topic_does_not_evict_them() {
         let (mut neighbours, now, [hot, quiet]) =
             (Neighbours::default(), Instant::now(), [1, 2].map(TopicId));
         neighbours.note(hot, now);

@@ -1,42 +1,44 @@
-//! A ledger as one object: how an offloaded ledger lies in an object store, or in a file.
+//! Object format of an offloaded ledger, in an object store or in a file.
 //!
-//! An object says all that is needed to read it. Its end holds the index, so it is written in one pass and opened
-//! with one read of its last bytes; with the index in hand, an entry, or any run of entries, is one ranged read.
+//! An object is self-describing. The index is at the end, so an object is written in one pass and opened with
+//! one read of its last bytes. With the index, any entry or range of entries takes one ranged read.
 //!
 //! ```text
 //! object = prelude block* index tail          numbers are little-endian
 //!
 //! prelude (16)  "WEIRLDGR", u16 version, 6 zero bytes
-//! block         u64 first entry, u32 entries, u8 codec, 3 zero bytes, u32 bytes unpacked, u32 bytes stored,
-//!               u64 checksum of the 24 bytes before it and of what is stored; then what is stored, which unpacks
-//!               to: for each entry u32 messages, u32 bytes, the producer's bytes
-//! index         u64 topic, u64 ledger, u64 begun, u64 closed (milliseconds since 1970), entries, messages and bytes
-//!               (u64 each) that the topic took before the ledger, the same of what the ledger holds,
-//!               u32 length and text of the topic's name; then u32 blocks, and for each block
-//!               u64 offset in the object, u32 length with its head, u64 first entry, and u64 messages and u64 bytes
-//!               of the ledger before it
-//! tail (48)     u64 offset of the index, u64 its length, u64 its checksum, u64 length of the object,
+//! block         u64 first entry, u32 entry count, u8 codec, 3 zero bytes, u32 uncompressed size,
+//!               u32 stored size, u64 checksum of the preceding 24 bytes and the stored data; then the
+//!               stored data, which decompresses to, for each entry: u32 messages, u32 size, the payload
+//! index         u64 topic, u64 ledger, u64 creation time, u64 close time (ms since the Unix epoch);
+//!               the topic's entries, messages and bytes (u64 each) before the ledger; the same three
+//!               counts for the ledger; u32 length and text of the topic name; u32 block count; then for
+//!               each block: u64 offset in the object, u32 length including its header, u64 first entry,
+//!               u64 messages and u64 bytes of the ledger before the block
+//! tail (48)     u64 index offset, u64 index length, u64 index checksum, u64 object length,
 //!               u16 version, 6 zero bytes, "WEIREND1"
 //! ```
 //!
-//! Checksums are XXH3 with 64 bits. Blocks lie back to back from byte 16 to the index. Entries count from 0 without
-//! gaps, and no entry lies in two blocks. Codecs: 0 as it is, 1 LZ4 (block), 2 Zstandard. A block that does not
-//! get smaller is stored as it is, so what producers have compressed costs no time to read.
+//! Checksums are 64-bit XXH3. Blocks are contiguous from byte 16 to the index. Entry IDs count from 0 without
+//! gaps, and no entry spans two blocks. The codecs are 0 (uncompressed), 1 (LZ4 block format) and 2
+//! (Zstandard). A block that does not shrink is stored uncompressed, so data that producers have already
+//! compressed needs no decompression.
 //!
-//! | file | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`mod@format`] | the layout: bytes of prelude, block head, index and tail |
-//! | [`codec`] | packing and unpacking a block |
-//! | [`writer`] | entries → object |
-//! | [`reader`] | object → entries, by ranges |
-//! | [`mod@verify`] | whether all of an object is as it was written |
+//! | [`mod@format`] | Encoding of the prelude, block header, index and tail |
+//! | [`codec`] | Block compression and decompression |
+//! | [`writer`] | Writing entries to an object |
+//! | [`reader`] | Reading entries with ranged reads |
+//! | [`mod@verify`] | Integrity check of a whole object |
 //!
-//! # Which compression
+//! # Choice of compression
 //!
-//! Of 32 MiB, part of `make bench` (`--bench object`), medians of seven turns on a shared machine with two cores, so
-//! compare the rows and not with elsewhere: size, then MB of entries a second, written and verified.
+//! These results are from `make bench` (`--bench object`): 32 MiB of data, medians of seven rounds on a
+//! shared two-core machine. Compare the rows only with each other. Each cell shows the relative size, then
+//! the write and verify throughput in MB of entries per second.
 //!
-//! | | events of 200 B, one an entry | batches of 100 | batches that their producer packed |
+//! | Codec | One 200 B event per entry | Batches of 100 | Batches compressed by the producer |
 //! | --- | --- | --- | --- |
 //! | none | 1.05x, 2300, 6100 | 1.00x, 1800, 5200 | 1.00x, 3500, 4700 |
 //! | LZ4 | 0.38x, 600, 2200 | 0.36x, 610, 3300 | 1.00x, 1600, 4800 |
@@ -45,8 +47,9 @@
 //! | Zstandard 6 | 0.21x, 81, 1100 | 0.20x, 87, 1300 | 1.00x, 140, 7300 |
 //! | Zstandard 9 | 0.20x, 49, 1200 | 0.19x, 54, 1500 | 1.00x, 140, 8900 |
 //!
-//! LZ4 is the default: a consumer that catches up waits for unpacking, which is twice as fast as
-//! Zstandard's. Zstandard 1 is for those whom bytes cost more than time; higher levels are not worth theirs.
+//! LZ4 is the default because catch-up reads wait for decompression, and LZ4 decompresses twice as fast as
+//! Zstandard. Use Zstandard 1 if storage cost matters more than speed. Higher levels are not worth their CPU
+//! time.
 
 pub mod codec;
 pub mod format;
@@ -70,42 +73,43 @@ pub use reader::{Index, Plan, Source};
 pub use verify::{Verified, verify};
 pub use writer::{Writer, Written};
 
-/// The most that a block unpacks to: the largest entry that any weir takes, and its head.
+/// Maximum uncompressed size of a block: the largest entry that any weir configuration accepts, plus its
+/// header.
 pub const MAX_UNPACKED_BYTES: usize = (1 << 30) + (1 << 20);
 
-/// Why an object cannot be written or read.
+/// An error in writing or reading an object.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObjectError {
-    /// It is something else.
-    #[error("this is no ledger of weir's: {0}")]
+    /// The data is not a weir ledger object.
+    #[error("not a weir ledger object: {0}")]
     NotAnObject(&'static str),
-    /// It is of a layout that this weir does not know.
-    #[error("object has layout {found}, this weir reads layout {VERSION}")]
+    /// The object has an unsupported format version.
+    #[error("object has format version {found}, but this weir reads version {VERSION}")]
     Version {
-        /// What it says of itself.
+        /// The version stored in the object.
         found: u16,
     },
-    /// What is there is not what was written.
+    /// The object is corrupt.
     #[error("object is damaged at byte {at}: {what}")]
     Damaged {
-        /// What is wrong, and what was expected.
+        /// Description of the problem.
         what: String,
-        /// Where, in the object.
+        /// Byte offset in the object.
         at: u64,
     },
-    /// An entry, or a name, is larger than the layout takes.
-    #[error("{what} has {bytes} bytes, an object takes {limit}")]
+    /// An entry or a name exceeds the limit of the format.
+    #[error("{what} has {bytes} bytes, but the limit in an object is {limit}")]
     TooLarge {
-        /// What.
+        /// Description of the item.
         what: &'static str,
-        /// Its bytes.
+        /// Its size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// It could not be read from where it lies, or written there.
-    #[error("object cannot be read or written: {0}")]
+    /// An I/O error occurred in the underlying storage.
+    #[error("cannot read or write the object: {0}")]
     Io(Arc<io::Error>),
 }
 

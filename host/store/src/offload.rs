@@ -1,34 +1,35 @@
-//! Offloading: closed ledgers go to an object store, and are read from there.
+//! Ledger offloading: closed ledgers are copied to an object store and read from there.
 //!
-//! An entry that was acknowledged is never only where it might be lost, and no object is there that nothing knows of:
+//! Two invariants hold at every step: an acknowledged entry always has a safe copy, and every object is
+//! tracked.
 //!
-//! | step | what has been written down when it is done | a crash behind it leaves |
+//! | Step | Persisted when the step completes | Left by a crash after the step |
 //! | --- | --- | --- |
-//! | `begun` | the object's name, as one to be deleted | that name |
-//! | `opened`, if it goes in parts | – | parts that only the store knows of: they are found by the sweep |
-//! | `noted`, if so | what the store calls them | parts to be given up |
-//! | `written` | – | an object to be deleted |
-//! | `checked`: read back, every checksum | – | the same |
-//! | `recorded` | that the object is the ledger's, in the batch that takes its name off the others | an offloaded ledger |
-//! | `hidden`, once the lag is over and the object was read again and unpacked | that the entries on disk are going | some of them |
-//! | `dropped` | – | the same |
-//! | `disowned`: the ledger or its topic is deleted | the object's name, as one to be deleted, in the batch that forgets the ledger | that name |
-//! | `deleted` | – | that name; deleting nothing is no error |
+//! | `begun` | The object's name, as a pending deletion | The pending deletion |
+//! | `opened` (multipart upload only) | – | An upload that only the object store knows about; the orphan sweep finds it |
+//! | `noted` (multipart upload only) | The upload ID | An upload to abort |
+//! | `written` | – | An object to delete |
+//! | `checked`: the object was read back and all checksums verified | – | An object to delete |
+//! | `recorded` | The ledger's object row, in the batch that removes the pending deletion | An offloaded ledger |
+//! | `hidden`: the deletion lag has passed, and the object was read again and decompressed | That the local entries are being deleted | Some of the local entries |
+//! | `dropped` | – | Some of the local entries |
+//! | `disowned`: the ledger or its topic is deleted | The object's name, as a pending deletion, in the batch that removes its row | The pending deletion |
+//! | `deleted` | – | The pending deletion; deleting a missing object is not an error |
 //!
-//! An object's name is never used twice: it has a random part. So what a store does late harms nothing, and is found
-//! by the sweep, which lists what is there.
+//! Object names contain a random part and are never reused. A request that the object store completes late is
+//! therefore harmless, and the orphan sweep, which lists the bucket, finds its result.
 //!
-//! | file | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `place` | where objects lie: addresses, and what any kind of store can do |
-//! | `folder`, `cloud` | the kinds of stores |
-//! | `variables` | credentials and options of a store, from the environment and a file |
-//! | `copy` | a ledger → its object → its row; dropping the copy on disk |
-//! | `reader` | entries out of objects: kept for a while, fetched ahead |
-//! | `tiers` | reading and counting across disk and objects |
-//! | `rows` | which ledgers are offloaded, as written down |
-//! | `attempts` | which objects were written from this data folder |
-//! | `sweep` | deleting objects that no ledger needs |
+//! | `backend` | Object store addresses and the interface that all backends implement |
+//! | `filesystem`, `cloud` | The backends |
+//! | `variables` | Backend credentials and options, from the environment and a file |
+//! | `upload` | Uploading a ledger, recording its object, and dropping the local copy |
+//! | `reader` | Reading entries from objects, with caching and prefetching |
+//! | `tiers` | Reading and counting across local disk and objects |
+//! | `rows` | Stored rows of offloaded ledgers |
+//! | `attempts` | Tracking of the objects written from this data directory |
+//! | `orphan_gc` | Deleting objects that no ledger needs |
 
 mod attempts;
 mod cloud;
@@ -71,56 +72,58 @@ use attempts::Attempts;
 use place::Place;
 use reader::Reader;
 
-/// The record that says where ledgers were offloaded to last.
+/// Table and key of the record that stores the most recently used offload address.
 const PLACE: &str = "offload";
 const ADDRESS: &str = "address";
 
 fn not_here(address: &Address, before: &str) -> AddressError {
     let reason = format!(
-        "nothing is here of what was offloaded to {before}: set it back to that, or copy what lies there first"
+        "none of the ledgers offloaded to {before} are at this address; restore the previous \
+             address, or copy its objects here first"
     );
     AddressError { to: address.to_string(), reason }
 }
 
-/// What is left on local disk of an offloaded ledger.
+/// State of the local copy of an offloaded ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Local {
-    /// All of it.
+    /// The local copy is complete.
     Kept,
-    /// It is being dropped: [`Offload::drop_local`] goes on with it.
+    /// The local copy is being deleted. [`Offload::drop_local`] resumes the deletion.
     Going,
-    /// Nothing.
+    /// The local copy has been deleted.
     Gone,
 }
 
-/// What is known of an offloaded ledger.
+/// Offload details of a ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offloaded {
-    /// When it was, in milliseconds since 1970.
+    /// Time of the offload, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// Bytes of its object.
+    /// Size of the object in bytes.
     pub object_bytes: u64,
-    /// What is left of it on local disk.
+    /// State of the local copy.
     pub local: Local,
 }
 
-/// Where an offloaded ledger is read from as long as it is on local disk too. If that fails, the other one serves.
+/// The tier from which an offloaded ledger is read while it still has a local copy. If that read fails, the
+/// other tier is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReadFirst {
     /// Local disk. Pulsar: `bookkeeper-first`.
     #[default]
     Disk,
-    /// The object store, to spare the disk. Pulsar: `tiered-storage-first`.
+    /// The object store, to reduce disk load. Pulsar: `tiered-storage-first`.
     Objects,
 }
 
-/// What may be chosen about objects.
+/// Options for offloading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffloadOptions {
-    /// Bytes of what was read from objects that are kept in memory. Default: 64 MiB.
+    /// Size of the in-memory cache for data read from objects, in bytes. Default: 64 MiB.
     pub cache_bytes: u64,
-    /// How blocks are packed.
+    /// Compression of the blocks.
     pub compression: Compression,
 }
 
@@ -130,7 +133,7 @@ impl Default for OffloadOptions {
     }
 }
 
-/// The moments of an offload at which tests end the process; the table above says what each is.
+/// Offload steps at which tests can kill the process. The table in the module documentation describes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Begun,
@@ -163,7 +166,8 @@ impl Step {
     }
 }
 
-/// One object: of which ledger, and by which try. As text it is the object's name: `7-42-00000000c0ffee00.ledger`.
+/// Identifies an object by ledger and offload attempt. Its string form is the object name, such as
+/// `7-42-00000000c0ffee00.ledger`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ObjectId {
     pub(crate) topic: TopicId,
@@ -176,7 +180,7 @@ pub(crate) fn random() -> Result<u64, StoreError> {
 }
 
 impl Index {
-    /// Whether it says that it is of this object's ledger.
+    /// Returns whether the index's metadata names the topic and ledger of `object`.
     fn is_of(&self, object: ObjectId) -> bool {
         (self.head().topic, self.head().ledger) == (Some(object.topic), object.ledger)
     }
@@ -198,12 +202,12 @@ impl FromStr for ObjectId {
             let ledger = parts.next()?.parse().ok()?;
             Some(Self { topic, ledger, attempt: u64::from_str_radix(parts.next()?, 16).ok()? })
         };
-        // Only what we would write.
+        // Accept only the canonical form.
         parts().filter(|object: &Self| object.to_string() == name).ok_or(())
     }
 }
 
-/// An offloaded ledger as a read finds it.
+/// An offloaded ledger, as located by a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Remote {
     pub(crate) object: ObjectId,
@@ -212,16 +216,16 @@ pub(crate) struct Remote {
     pub(crate) next: Option<ObjectId>,
 }
 
-/// What one search has found, up to what was asked for.
+/// Collects the results of one search, up to its limits.
 pub(crate) struct Batch<'a> {
     pub(crate) found: Found,
     search: Search<'a>,
-    /// Of what the search requires, if that is anything.
+    /// Finder for the search's required bytes, if it has any.
     required: Option<Finder<'a>>,
     looked: usize,
-    /// Of entries that were taken.
+    /// Total size of the collected entries.
     bytes: usize,
-    /// Of those that were passed over.
+    /// Total size of the skipped entries.
     passed: usize,
 }
 
@@ -231,7 +235,7 @@ impl<'a> Batch<'a> {
         Self { found: Found::default(), search, required, looked: 0, bytes: 0, passed: 0 }
     }
 
-    /// Whether not one more entry fits, however small.
+    /// Returns whether no further entry fits, however small.
     pub(crate) fn is_full(&self) -> bool {
         let entries = self.found.entries.len();
         self.looked >= self.search.max_looked
@@ -240,12 +244,12 @@ impl<'a> Batch<'a> {
             || (self.bytes > self.search.max_bytes && entries > 0)
     }
 
-    /// Bytes that are still wanted.
+    /// Returns the number of bytes left before the size limit.
     pub(crate) fn room(&self) -> usize {
         self.search.max_bytes.saturating_sub(self.bytes)
     }
 
-    /// Passes over those entries at the beginning of `entries` that lack what is required.
+    /// Skips the leading entries of `entries` that do not contain the required bytes.
     pub(crate) fn pass_over_lacking(&mut self, entries: &mut Entries<'_>) {
         let Some(required) = self.required.as_ref().filter(|_| !self.is_full()) else { return };
         let bytes = entries.bytes();
@@ -257,7 +261,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Passes over an entry that is not wanted; gives back whether it has.
+    /// Skips an entry if it does not match the predicate. Returns whether it was skipped.
     pub(crate) fn pass_over(&mut self, position: Position, bytes: &[u8]) -> bool {
         if self.is_full() || (self.search.wanted)(bytes) {
             return false;
@@ -268,7 +272,7 @@ impl<'a> Batch<'a> {
         true
     }
 
-    /// Takes an entry; gives back whether it fitted. If not, none behind it does.
+    /// Adds an entry and returns whether it fitted. After one entry does not fit, no later one does.
     pub(crate) fn push(&mut self, entry: StoredEntry) -> bool {
         let bytes = self.bytes.saturating_add(entry.bytes.len());
         if self.is_full() || (bytes > self.search.max_bytes && !self.found.entries.is_empty()) {
@@ -283,11 +287,11 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// An object of a place, for what reads objects.
+/// Adapter that lets the object reader read from a backend.
 struct Source<'a> {
     place: &'a Place,
     name: String,
-    /// Asked before each read.
+    /// Called before each read. Returning false cancels the read.
     go_on: &'a (dyn Fn() -> bool + Sync),
 }
 
@@ -304,7 +308,7 @@ impl object::Source for Source<'_> {
 
     fn read(&self, range: Range<u64>) -> io::Result<Bytes> {
         if !(self.go_on)() {
-            return Err(io::Error::other(PlaceError::Failed("the read was given up".to_owned())));
+            return Err(io::Error::other(PlaceError::Failed("the read was cancelled".to_owned())));
         }
         self.place.read(&self.name, range).map_err(io::Error::other)
     }
@@ -319,7 +323,7 @@ impl From<PlaceError> for StoreError {
 impl From<ObjectError> for StoreError {
     fn from(error: ObjectError) -> Self {
         match &error {
-            // An object is read from a place, and written to one.
+            // I/O errors come from the backend that stores the object.
             ObjectError::Io(cause) => {
                 match cause.get_ref().and_then(|cause| cause.downcast_ref::<PlaceError>()) {
                     Some(of_the_place) => Self::Objects(of_the_place.clone()),
@@ -331,32 +335,35 @@ impl From<ObjectError> for StoreError {
     }
 }
 
-/// Where a store's objects are.
+/// State of a store's configured object store.
 pub(crate) struct Objects {
     pub(crate) reader: Arc<Reader>,
     compression: Compression,
     attempts: Attempts,
-    /// Objects that are being written: they are not to be deleted, although nothing needs them yet.
+    /// Objects that are being uploaded. They must not be deleted, although no ledger references them yet.
     under_way: Mutex<HashSet<ObjectId>>,
 }
 
-/// Offloading ledgers of one store. All calls block: on the disk, and on the object store. Cheap to clone.
+/// Handle for offloading the ledgers of one store. All calls block on the disk and the object store. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Offload {
     log: Arc<Log>,
 }
 
 impl Store {
-    /// Says where ledgers are offloaded to, once. Ledgers that have been offloaded before must lie there: in a folder
-    /// that is called by a number of this store's own, so that several may share an address. A local folder is made;
-    /// nothing is asked of a store in the cloud yet.
+    /// Configures the object store. Call this only once. Previously offloaded ledgers must be at this
+    /// address. Objects are stored in a directory named after this store's own ID, so several stores can
+    /// share an address. A local directory is created; a cloud store is normally not contacted yet.
     ///
-    /// `variables` are those that the clouds' own tools read (`AWS_ACCESS_KEY_ID`, `AWS_REGION`, `AWS_ENDPOINT`,
-    /// `GOOGLE_APPLICATION_CREDENTIALS`, `AZURE_STORAGE_ACCOUNT_NAME`, …); a later one wins, others are passed over.
+    /// `variables` are the environment variables of the cloud providers' own tools (`AWS_ACCESS_KEY_ID`,
+    /// `AWS_REGION`, `AWS_ENDPOINT`, `GOOGLE_APPLICATION_CREDENTIALS`, `AZURE_STORAGE_ACCOUNT_NAME`, …).
+    /// Later values take precedence, and unknown variables are ignored.
     ///
     /// # Errors
-    /// When something is missing that the address needs, the store's disk cannot be written, or it was said before; when
-    /// ledgers have been offloaded, and are not there: an address that is another one than at the last start is asked.
+    /// Fails if a setting that the address needs is missing, the local disk cannot be written, or an object
+    /// store is already configured. Also fails if previously offloaded ledgers are not at this address. To
+    /// check that, the object store is queried if the address has changed since the last start.
     pub fn offload_to(
         &self,
         address: &Address,
@@ -367,15 +374,16 @@ impl Store {
         let (records, place) = (self.records(), place::name(address, variables));
         let before: Option<String> = records.get(PLACE, ADDRESS)?;
         let moved_from = before.filter(|before| *before != place);
-        // What was offloaded lies there. If the folder is not, it may not be mounted, and a new one would hide that.
+        // If the directory of offloaded ledgers is missing, it may not be mounted, and creating a new one
+        // would hide that.
         if self.log.tiers.is_used() && !address.has_store(number) {
             match &moved_from {
                 Some(before) if self.offload().is_needed()? => return Err(not_here(address, before).into()),
-                // All of it is on local disk, too, and is offloaded again.
+                // All offloaded ledgers still have local copies, so they can be offloaded again.
                 Some(_) => {}
                 None => {
                     let reason =
-                        format!("{address}: the folder of offloaded ledgers is not there; is it mounted?");
+                        format!("{address}: the directory of offloaded ledgers is missing; is it mounted?");
                     return Err(io::Error::other(reason).into());
                 }
             }
@@ -391,8 +399,9 @@ impl Store {
         self.offload_into(to, options)
     }
 
-    /// Whether some of what was offloaded lies at a place. If none does, it is the wrong one: ledgers would be offloaded to it
-    /// anew, and what is good at the right one would later be deleted as needed by nothing.
+    /// Returns whether a backend contains any of the offloaded objects. If it has none, it is the wrong one:
+    /// ledgers would be offloaded to it again, and the valid objects in the right one would later be deleted
+    /// as orphans.
     fn has_any(&self, place: &Place) -> Result<bool, StoreError> {
         let mut found = false;
         place.list(&mut |name| {
@@ -412,31 +421,32 @@ impl Store {
             attempts: Attempts::new()?,
             under_way: Mutex::default(),
         };
-        let said_before = || io::Error::other("where ledgers go to was said before").into();
+        let said_before = || io::Error::other("an object store is already configured").into();
         self.log.objects.set(objects).map_err(|_objects| said_before())
     }
 
-    /// Offloading, and what has been offloaded.
+    /// Returns the handle for offloading.
     pub fn offload(&self) -> Offload {
         Offload { log: Arc::clone(&self.log) }
     }
 }
 
 impl Offload {
-    /// The address of the object store; `None` if ledgers go nowhere.
+    /// Returns the address of the object store, or `None` if none is configured.
     pub fn address(&self) -> Option<&Address> {
         self.log.objects.get().map(|objects| objects.reader.place().address())
     }
 
-    /// Whether anything has been offloaded.
+    /// Returns whether any ledger has been offloaded.
     pub fn is_used(&self) -> bool {
         self.log.tiers.is_used()
     }
 
-    /// Whether something lies in the object store alone. Looks at the offloaded ledgers of each topic up to the first such.
+    /// Returns whether any ledger exists only in the object store. Scans each topic's offloaded ledgers until
+    /// it finds one.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     pub fn is_needed(&self) -> Result<bool, StoreError> {
         let topics = self.log.disk.last_offloaded()?;
         self.log.disk.read(|engine| {
@@ -450,18 +460,19 @@ impl Offload {
         })
     }
 
-    /// Says where a topic's ledgers are read from while they are in both places.
+    /// Sets the tier from which a topic's ledgers are read while they exist in both.
     pub fn read_first(&self, topic: TopicId, first: ReadFirst) {
         self.log.tiers.read_first(topic, first);
     }
 
-    /// Whether the object store answers: to be asked when it failed for one ledger, as others may be worth a try.
+    /// Returns whether the object store responds. After a failure for one ledger, use this to decide whether
+    /// to try others.
     pub fn answers(&self) -> bool {
         self.log.objects.get().is_some_and(|objects| objects.reader.place().answers())
     }
 
-    /// Resolves when a read that was refused with [`StoreError::ObjectsBusy`] may come again. Wait for a while only: who is
-    /// told so and does not read keeps it from the others.
+    /// Resolves when a read that was rejected with [`StoreError::ObjectsBusy`] can be retried. Wait with a
+    /// timeout: a waiter that is woken but does not read withholds the wake-up from the others.
     pub async fn until_free(&self) {
         if let Some(objects) = self.log.objects.get() {
             objects.reader.until_free().await;

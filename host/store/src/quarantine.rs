@@ -1,8 +1,8 @@
-//! Messages that were set aside for a subscription: rows beside its cursor, written with it.
+//! Quarantine rows: the quarantined messages of a subscription, written atomically with its cursor.
 //!
-//! A row stands for one message of an entry; the entry itself stays where it lies. The rule between the two: a
-//! row counts as long as the cursor says that its message is done. Both are written in one batch, so that no
-//! crash leaves a message in neither; where a cursor was moved back over a message, the cursor wins.
+//! A row refers to one message of an entry; the entry itself is not moved. A row is valid as long as the
+//! cursor marks its message as acknowledged. Both are written in one batch, so a crash cannot leave a message
+//! that is in neither. If the cursor is moved back past a message, the cursor takes precedence.
 
 use std::collections::BTreeMap;
 
@@ -15,58 +15,58 @@ use crate::layout;
 use crate::records::{CursorState, Records};
 use crate::store::StoreError;
 
-/// The longest reason of a row, in bytes; a longer one is cut.
+/// Maximum length of a row's reason, in bytes. Longer reasons are truncated.
 pub const MAX_REASON_BYTES: usize = 1024;
 
-/// The longest of the other texts of a row, in bytes; a longer one is cut.
+/// Maximum length of a row's other strings, in bytes. Longer strings are truncated.
 pub const MAX_WORD_BYTES: usize = 256;
 
-/// One message of an entry.
+/// Position of one message within the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessagePlace {
-    /// Where its entry lies.
+    /// Position of the message's entry.
     pub position: Position,
-    /// Its number in the entry, from 0.
+    /// Batch index of the message, counted from 0.
     pub index: u32,
 }
 
-/// What is known of a message that was set aside.
+/// Record of a quarantined message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// How many messages its entry holds.
+    /// Number of messages in the entry.
     pub messages: u32,
-    /// When it was withheld first, in milliseconds since 1970.
+    /// Time at which the message was first withheld, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// When it was set aside, in milliseconds since 1970.
+    /// Time at which the message was quarantined, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// How often it had been tried.
+    /// Number of attempts before it was quarantined.
     pub times: u32,
-    /// In which way the last try failed: one word.
+    /// Kind of the last failure, as one word.
     pub kind: String,
-    /// The class that failed; empty if none was asked.
+    /// The class that failed, or empty if none was called.
     pub class: String,
-    /// What that class says of its version.
+    /// The version that this class declares.
     pub version: String,
-    /// SHA-256 of the artifact in hex; empty if there is none.
+    /// SHA-256 of the artifact in hex, or empty if there is none.
     pub sha256: String,
-    /// A sentence about the last failure.
+    /// Message that describes the last failure.
     pub reason: String,
 }
 
-/// What is to become of rows: written, or removed where it is `None`.
+/// Rows to write (`Some`) or remove (`None`).
 pub type RowChanges = BTreeMap<MessagePlace, Option<Row>>;
 
-/// The bytes that a row's key takes, for a subscription of that name.
+/// Returns the size of a row key for this subscription, in bytes.
 pub fn row_key_bytes(subscription: &str) -> usize {
     layout::ROW_KEY_BYTES + subscription.len()
 }
 
 impl Records {
-    /// Writes a cursor and changes rows of its subscription, all or nothing; as durable as
-    /// [`put_cursor`](Self::put_cursor).
+    /// Atomically writes a cursor and applies changes to its subscription's quarantine rows. Durability is
+    /// the same as for [`put_cursor`](Self::put_cursor).
     ///
     /// # Errors
-    /// When the disk cannot be written, or the subscription's name is longer than 32 KiB.
+    /// Fails if the disk cannot be written or the subscription name is longer than 32 KiB.
     pub fn put_cursor_and_rows(
         &self,
         topic: TopicId,
@@ -92,10 +92,10 @@ impl Records {
         Ok(())
     }
 
-    /// Rows of a subscription, in the order of their places: those behind `after`, at most `limit`.
+    /// Returns up to `limit` of a subscription's quarantine rows after `after`, ordered by position.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     pub fn rows(
         &self,
         topic: TopicId,
@@ -115,10 +115,10 @@ impl Records {
         })
     }
 
-    /// The rows of one entry.
+    /// Returns the quarantine rows of one entry.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     pub fn rows_of(
         &self,
         topic: TopicId,
@@ -137,11 +137,11 @@ impl Records {
         })
     }
 
-    /// Where the messages lie that a subscription has rows of, ascending. Reads keys only: some microseconds
-    /// for ten of them.
+    /// Returns the positions of a subscription's quarantined messages in ascending order. Reads only keys,
+    /// which takes a few microseconds for ten rows.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     pub fn row_places(&self, topic: TopicId, subscription: &str) -> Result<Vec<MessagePlace>, StoreError> {
         let prefix = layout::row_prefix(topic, subscription)?;
         self.log.disk.read(|engine| {

@@ -1,4 +1,4 @@
-//! Records: metadata as JSON by table and key, and cursors.
+//! Metadata records, stored as JSON by table and key, and subscription cursors.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,68 +14,69 @@ use crate::store::StoreError;
 
 const NEXT_TOPIC: &str = "next-topic";
 
-/// Metadata and cursors. Cheap to clone. All calls block on the disk.
+/// Handle for metadata and cursors. Cheap to clone. All calls block on the disk.
 ///
-/// A durable write is one fsync (some 0.1 ms on an SSD) that nobody shares: fit for what people and
-/// connections do, not for what messages do. A table is read whole at a start, so a hundred times the
-/// topics means a hundred times the start; one key costs the same at any size.
+/// Each durable write costs its own fsync (about 0.1 ms on an SSD). That suits admin operations and
+/// connection events, but not per-message work. Tables are read in full at startup, so startup time is linear
+/// in the number of topics. The cost of accessing one key does not depend on the table's size.
 #[derive(Clone)]
 pub struct Records {
     pub(crate) log: Arc<Log>,
 }
 
-/// How far a subscription has come: everything up to `mark_delete`, what lies in `done`, and of what is in
-/// `partly` all but the indexes named there.
+/// Acknowledgement state of a subscription: everything up to `mark_delete`, the ranges in `acked_ranges`, and
+/// the batches in `partly_acked` except for the indexes listed there.
 ///
-/// Its size grows with the holes in what is acknowledged, not with the acknowledgements. Of more than
-/// 100,000 runs only the first 100,000 are kept; what is left out is
-/// delivered again after a restart. Pulsar: `managedLedgerMaxUnackedRangesToPersist`, 10,000.
+/// Its size grows with the number of acknowledgement holes, not with the number of acknowledgements. Only the
+/// first 100,000 ranges are stored; entries in further ranges are redelivered after a restart. Pulsar:
+/// `managedLedgerMaxUnackedRangesToPersist`, 10,000.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorState {
-    /// Everything up to here is acknowledged; `None`: nothing yet, from the first entry on.
+    /// Everything up to this position is acknowledged. `None` means that the cursor is before the first
+    /// entry.
     pub mark_delete: Option<Position>,
-    /// Runs beyond it, ascending: after the first position (exclusive) up to the second (inclusive) every
-    /// entry is acknowledged.
+    /// Acknowledged ranges after `mark_delete`, in ascending order. Each is (exclusive start, inclusive end).
     pub done: Vec<(Position, Position)>,
-    /// Batches beyond it, ascending, of which only these indexes are still to be acknowledged.
+    /// Partly acknowledged batches after `mark_delete`, in ascending order, each with its unacknowledged
+    /// indexes.
     pub partly: Vec<(Position, Vec<u32>)>,
-    /// Unacknowledged messages that were moved out of their batch's id. Of an entry that is listed here, the
-    /// messages under its own id are those in `partly`: none, if it is not listed there.
+    /// Unacknowledged messages that were moved from their batch's ID to an alias. For an entry listed here,
+    /// the messages still under its own ID are those in `partly_acked`, or none if it is not listed there.
     pub aliased: Vec<AliasedPart>,
-    /// Clients may hold batches up to here that were rewritten, so that their indexes differ from the producer's.
+    /// Clients may hold rewritten batches up to this position, whose indexes differ from the producer's.
     pub rewritten_up_to: Option<Position>,
-    /// There if filters may have judged some of what is not acknowledged.
+    /// Set if filters may have evaluated some of the unacknowledged messages.
     pub filtered: Option<Filtered>,
 }
 
-/// Messages of a batch that one subscription delivers under an id of their own.
+/// Messages of a batch that one subscription delivers under a separate ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasedPart {
-    /// The batch.
+    /// Position of the batch.
     pub position: Position,
     /// The number of messages in the batch.
     pub messages: u32,
-    /// The entry id that clients see instead of the batch's.
+    /// The entry ID that clients see instead of the batch's.
     pub alias: u64,
     /// The indexes of the unacknowledged messages, ascending.
     pub indexes: Vec<u32>,
 }
 
-/// What filters have done to the messages that clients had from the process before, and may acknowledge to the next.
+/// The effect of filters on messages that clients received before a restart and may acknowledge after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filtered {
-    /// They may have kept some back for later: who acknowledges all up to a position then says nothing of what lies
-    /// before it.
+    /// Filters may have deferred some messages. A cumulative acknowledgement then does not imply that earlier
+    /// messages were delivered.
     pub has_kept_back: bool,
-    /// No client has an entry behind this one; `None` while consumers are at work.
+    /// No client has received an entry after this position. `None` while consumers are active.
     pub sent_up_to: Option<Position>,
-    /// The last entry that later ones may have overtaken, where cumulative acknowledgements apply.
+    /// The last entry that later entries may have overtaken, where cumulative acknowledgements apply.
     #[serde(default)]
     pub deferred_up_to: Option<Position>,
-    /// The last batch from which they have removed some messages.
+    /// The last batch from which filters removed some messages.
     #[serde(default)]
     pub reduced_up_to: Option<Position>,
-    /// The names of the consumers that may come back and acknowledge cumulatively.
+    /// Names of the consumers that may reconnect and acknowledge cumulatively.
     #[serde(default)]
     pub consumers: Vec<String>,
 }
@@ -85,37 +86,37 @@ impl Records {
         Self { log }
     }
 
-    /// Whether the store cannot be written at this moment, and how often writing it has failed since the
-    /// start, each vain try to open it again included. Does not touch the disk.
+    /// Returns whether writes are currently failing, and the number of failed writes and failed attempts to
+    /// reopen since startup. Does not access the disk.
     pub fn failures(&self) -> (bool, u64) {
         self.log.disk.failures()
     }
 
-    /// Looks whether the store's folder is still there; if it is not, the store takes no writes from now on, and
-    /// says so ([`EntryLog::paused`](crate::EntryLog::paused)). Asks the disk.
+    /// Checks that the data directory still exists. If it does not, the store rejects writes and reports that
+    /// through [`EntryLog::paused`](crate::EntryLog::paused). Accesses the disk.
     pub fn look(&self) {
         self.log.disk.look();
     }
 
-    /// A number for a new topic, never given before and never again, also after a crash.
+    /// Allocates an ID for a new topic. IDs are never reused, even after a crash.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     pub fn new_topic_id(&self) -> Result<TopicId, StoreError> {
         self.take_topic_ids(1).map(TopicId)
     }
 
-    /// The same, for so many topics, in one write.
+    /// Allocates IDs for `topics` new topics in one write.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     pub fn new_topic_ids(&self, topics: u32) -> Result<Vec<TopicId>, StoreError> {
         let first = self.take_topic_ids(topics)?;
         Ok((first..first + u64::from(topics)).map(TopicId).collect())
     }
 
     fn take_topic_ids(&self, topics: u32) -> Result<u64, StoreError> {
-        // Two threads must not read the same number.
+        // Two threads must not read the same counter value.
         let _one_at_a_time = self.log.new_topic.lock();
         self.log.disk.commit(Durability::Machine, |engine, batch| {
             let next = engine.counter(NEXT_TOPIC)?;
@@ -124,10 +125,10 @@ impl Records {
         })
     }
 
-    /// One record; `None` if there is none.
+    /// Returns a record, or `None` if it does not exist.
     ///
     /// # Errors
-    /// When the disk cannot be read, or the record is not of this type.
+    /// Fails if the disk cannot be read or the record does not match `T`.
     pub fn get<T: DeserializeOwned>(&self, table: &str, key: &str) -> Result<Option<T>, StoreError> {
         let encoded = layout::record_key(table, key)?;
         match self.log.disk.read(|engine| Ok(engine.records.get(&encoded)?))? {
@@ -136,10 +137,10 @@ impl Records {
         }
     }
 
-    /// Writes one record; durable when this returns.
+    /// Durably writes one record.
     ///
     /// # Errors
-    /// When the disk cannot be written, or the key is longer than 32 KiB.
+    /// Fails if the disk cannot be written or the key is longer than 32 KiB.
     pub fn put<T: Serialize>(&self, table: &str, key: &str, value: &T) -> Result<(), StoreError> {
         let encoded = layout::record_key(table, key)?;
         let value = serde_json::to_vec(value).map_err(record_error(table, key))?;
@@ -149,11 +150,11 @@ impl Records {
         })
     }
 
-    /// Writes many records of one table, all or none; durable when this returns. Each waits in memory until then: for
-    /// thousands at a time, which take little longer than one.
+    /// Atomically and durably writes several records of one table. All are buffered in memory until the
+    /// commit. Intended for thousands of records, which take little longer than one.
     ///
     /// # Errors
-    /// When the disk cannot be written, or a key is longer than 32 KiB.
+    /// Fails if the disk cannot be written or a key is longer than 32 KiB.
     pub fn put_all<T: Serialize>(
         &self,
         table: &str,
@@ -169,11 +170,11 @@ impl Records {
         })
     }
 
-    /// Deletes the record at `from` and writes one at `to`, both or neither; durable when this returns. Each
-    /// is a table and a key.
+    /// Atomically and durably deletes the record at `from` and writes one at `to`. Each is a (table, key)
+    /// pair.
     ///
     /// # Errors
-    /// When the disk cannot be written, or the key is longer than 32 KiB.
+    /// Fails if the disk cannot be written or a key is longer than 32 KiB.
     pub fn replace<T: Serialize>(
         &self,
         from: (&str, &str),
@@ -189,10 +190,10 @@ impl Records {
         })
     }
 
-    /// Deletes one record, or nothing if there is none; durable when this returns.
+    /// Durably deletes one record. A missing record is not an error.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     pub fn delete(&self, table: &str, key: &str) -> Result<(), StoreError> {
         let encoded = layout::record_key(table, key)?;
         self.log.disk.commit(Durability::Machine, |engine, batch| {
@@ -201,11 +202,11 @@ impl Records {
         })
     }
 
-    /// Deletes all records of a table whose key begins with `prefix`, or none of them; durable when this returns. Each
-    /// key waits in memory until then.
+    /// Atomically and durably deletes all records of a table whose key starts with `prefix`. All keys are
+    /// buffered in memory until the commit.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     pub fn delete_all(&self, table: &str, prefix: &str) -> Result<(), StoreError> {
         let start = layout::record_key(table, prefix)?;
         let is_there = self.log.disk.read(|engine| match engine.records.prefix(&start).next() {
@@ -223,10 +224,10 @@ impl Records {
         })
     }
 
-    /// All records of a table whose key begins with `prefix`, in the order of the keys' bytes.
+    /// Returns all records of a table whose key starts with `prefix`, in byte order of the keys.
     ///
     /// # Errors
-    /// When the disk cannot be read, or a record is not of this type.
+    /// Fails if the disk cannot be read or a record does not match `T`.
     pub fn scan<T: DeserializeOwned>(
         &self,
         table: &str,
@@ -240,10 +241,11 @@ impl Records {
         Ok(records)
     }
 
-    /// As [`scan`](Self::scan), one record after another: a table may have millions.
+    /// Like [`scan`](Self::scan), but passes the records to `visitor` one at a time, because a table can have
+    /// millions.
     ///
     /// # Errors
-    /// As `scan`; and the first one of `each`, which ends it.
+    /// Fails like `scan`, or with the first error from `visitor`, which ends the scan.
     pub fn visit<T: DeserializeOwned, E: From<StoreError>>(
         &self,
         table: &str,
@@ -256,7 +258,7 @@ impl Records {
             for guard in engine.records.prefix(&start) {
                 let (key, value) = guard.into_inner()?;
                 let key = std::str::from_utf8(&key[skip..]).map_err(|_its_place_says_nothing| not_text())?;
-                // Checked as a whole, and not text by text.
+                // Validate UTF-8 once for the whole value instead of for each string.
                 let value = std::str::from_utf8(&value).map_err(serde_json::Error::custom);
                 let record = value.and_then(serde_json::from_str).map_err(record_error(table, key))?;
                 if let Err(error) = each(key, record) {
@@ -268,13 +270,13 @@ impl Records {
         visited?
     }
 
-    /// Writes a cursor. Survives the end of the process at once, and the end of the machine within a
-    /// second: an acknowledgement lost with a machine only means a message delivered again.
+    /// Writes a cursor. It survives a process crash immediately and a power failure within a second. A lost
+    /// acknowledgement only causes a redelivery.
     ///
-    /// Waits for the fsync that may be under way, so some tenths of a millisecond.
+    /// Waits for any fsync in progress, which takes a few tenths of a millisecond.
     ///
     /// # Errors
-    /// When the disk cannot be written, or the subscription's name is longer than 32 KiB.
+    /// Fails if the disk cannot be written or the subscription name is longer than 32 KiB.
     pub fn put_cursor(
         &self,
         topic: TopicId,
@@ -291,18 +293,18 @@ impl Records {
         Ok(())
     }
 
-    /// Makes all cursors written so far survive the end of the machine.
+    /// Syncs all cursors written so far, so that they survive a power failure.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     pub fn sync(&self) -> Result<(), StoreError> {
         self.log.disk.sync()
     }
 
-    /// All cursors of a topic, by subscription.
+    /// Returns all cursors of a topic with their subscription names.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the disk cannot be read.
     pub fn cursors(&self, topic: TopicId) -> Result<Vec<(String, CursorState)>, StoreError> {
         let prefix = layout::topic_key(topic);
         self.log.disk.read(|engine| {
@@ -315,10 +317,10 @@ impl Records {
         })
     }
 
-    /// Forgets a cursor with its [rows](Self::rows), or nothing if there is none; durable when this returns.
+    /// Durably deletes a cursor and its [quarantine rows](Self::rows). A missing cursor is not an error.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the disk cannot be written.
     pub fn delete_cursor(&self, topic: TopicId, subscription: &str) -> Result<(), StoreError> {
         let key = layout::cursor_key(topic, subscription)?;
         let rows = layout::row_prefix(topic, subscription)?;
@@ -351,5 +353,5 @@ fn text(bytes: &[u8]) -> Result<String, StoreError> {
 }
 
 fn not_text() -> StoreError {
-    StoreError::damaged("a key is not text")
+    StoreError::damaged("a key is not valid UTF-8")
 }

@@ -1,5 +1,5 @@
-//! Room for what waits to be written. Whoever stores much takes it first and waits for it, in the order in which all
-//! came: so nobody is refused ([`StoreError::Busy`](crate::StoreError::Busy)) because many write at once.
+//! Memory budget for pending appends. High-volume writers reserve from it first and wait in FIFO order, so
+//! concurrent writers get backpressure instead of [`StoreError::Busy`](crate::StoreError::Busy).
 
 use std::sync::Arc;
 
@@ -7,17 +7,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::writer::{MAX_HELD_BYTES, MAX_HELD_ENTRIES};
 
-/// A sixteenth is left to those who cannot wait, and store little.
+/// One sixteenth of the queue is left for low-volume writers that cannot wait.
 const ENTRIES: usize = MAX_HELD_ENTRIES / 16 * 15;
 const BYTES: usize = MAX_HELD_BYTES / 16 * 15;
 
-/// What may wait to be written, of all who take room for it.
+/// Budget of entries and bytes that may be pending, shared by all writers that reserve from it.
 pub struct Room {
     entries: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
 
-/// Room for some entries: to be dropped when they are stored, or are not to be.
+/// A reservation from the [`WriteBudget`]. Drop it when its entries have been stored or rejected.
 #[derive(Debug)]
 pub struct Taken {
     _entries: OwnedSemaphorePermit,
@@ -32,16 +32,16 @@ impl Default for Room {
 }
 
 impl Room {
-    /// Waits until there is room for so many entries with so many bytes; for more than there is room for at all, until
-    /// nobody else has any.
+    /// Waits until `entries` entries and `bytes` bytes are available, and reserves them. A request that
+    /// exceeds the whole budget waits until no other reservation exists.
     pub async fn take(&self, entries: usize, bytes: usize) -> Taken {
-        // Always the entries first: nobody who has room for them waits for one who has not.
+        // Always acquire the entries first. The fixed order prevents deadlock.
         let entries = take(&self.entries, entries.min(ENTRIES)).await;
         Taken { _entries: entries, _bytes: take(&self.bytes, bytes.min(BYTES)).await }
     }
 }
 
 async fn take(of: &Arc<Semaphore>, n: usize) -> OwnedSemaphorePermit {
-    let n = u32::try_from(n).expect("what may wait is counted in 32 bits");
+    let n = u32::try_from(n).expect("the budget fits in 32 bits");
     Arc::clone(of).acquire_many_owned(n).await.expect("the semaphore is never closed")
 }

@@ -1,8 +1,8 @@
-//! Opening the store: one folder, one data format with a version, one process.
+//! Opening the store: one directory with a versioned data format, used by one process.
 //!
-//! The folder holds `format` (a line that names the version), `lock`, `ledgers/`, and `engine/`, which belongs to
-//! the engine. A new engine is made beside as `engine.new` and renamed, so that a crash while it is made
-//! leaves nothing that looks like data.
+//! The directory contains `format` (one line with the version), `lock`, `ledgers/` and the engine's
+//! `engine/`. A new engine is created as `engine.new` and then renamed, so a crash during creation leaves
+//! nothing that looks like data.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,10 +19,11 @@ use crate::offload::{AddressError, PlaceError};
 use crate::records::Records;
 use crate::room::Room;
 
-/// The version of the data format that this weir writes and reads.
+/// The data format version that this weir writes.
 pub const FORMAT: u32 = 7;
 
-/// The oldest format that is read: it becomes [`FORMAT`] when it is opened, and is refused by older weirs then.
+/// The oldest readable format. Opening upgrades a directory to [`FORMAT`], after which older weir versions
+/// reject it.
 const OLDEST_FORMAT: u32 = 1;
 
 const FORMAT_FILE: &str = "format";
@@ -32,14 +33,15 @@ pub(crate) const ENGINE_FOLDER: &str = "engine";
 pub(crate) const LEDGERS_FOLDER: &str = "ledgers";
 const NEW_ENGINE_FOLDER: &str = "engine.new";
 
-/// What may be chosen.
+/// Options for opening a store.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// A ledger is closed, and the next begun, after so many entries; at least 1. Default: 50,000.
-    /// Pulsar: `managedLedgerMaxEntriesPerLedger`.
+    /// Number of entries after which a ledger rolls over, at least 1. Default: 50,000. Pulsar:
+    /// `managedLedgerMaxEntriesPerLedger`.
     pub max_entries_per_ledger: u64,
-    /// An append is answered once it survives the end of the machine. Else once it survives that of the process; the
-    /// machine may then take what came in its last second with it. Default: true. Pulsar: `journalSyncData`.
+    /// If true, an append is acknowledged once it would survive a power failure. If false, it is acknowledged
+    /// once it would survive a process crash, and a power failure can lose the last second of appends.
+    /// Default: true. Pulsar: `journalSyncData`.
     pub sync_appends: bool,
 }
 
@@ -49,124 +51,124 @@ impl Default for Options {
     }
 }
 
-/// What opening found and did.
+/// Summary of the recovery performed while opening a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// Topics that have taken entries.
+    /// Number of topics that have stored entries.
     pub topics: usize,
-    /// Sentences about what was cut off a torn tail; empty after a clean stop.
+    /// One message for each torn tail that was truncated. Empty after a clean shutdown.
     pub repaired: Vec<String>,
 }
 
-/// Why the store could not do something.
+/// An error from the store.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The disk or the engine failed. What was acknowledged is safe; a write that failed may or may not
-    /// be there later. The store tries again by itself: see [`EntryLog::append`].
+    /// The disk or the engine failed. Acknowledged data is safe, and the failed write may or may not have
+    /// been stored. The store retries automatically; see [`EntryLog::append`].
     #[error("storage failed: {0}")]
     Engine(Arc<dyn std::error::Error + Send + Sync>),
-    /// A write failed a while ago, and the store has not recovered. Nothing of this one was kept.
+    /// An earlier write failed and the store has not recovered yet. This write was not stored.
     #[error(transparent)]
     Paused(Paused),
-    /// What was read is not what was written.
+    /// Stored data is corrupt.
     #[error("stored data is damaged: {0}")]
     Damaged(Arc<str>),
-    /// A record is not of the type that was asked for.
-    #[error("record {key:?} of table {table} cannot be read or written")]
+    /// A record cannot be converted to or from the requested type.
+    #[error("cannot serialize or deserialize record {key:?} of table {table}")]
     Record {
-        /// Which table.
+        /// The record's table.
         table: String,
-        /// Which key.
+        /// The record's key.
         key: String,
-        /// What JSON said.
+        /// The JSON error.
         #[source]
         source: Arc<serde_json::Error>,
     },
-    /// More is waiting to be written than may be held in memory. Nothing of this append was kept.
-    #[error("{entries} entries with {bytes} bytes wait to be written, which is all that may wait")]
+    /// The write queue has reached its memory limit. This append was not stored.
+    #[error("the write queue is full: {entries} entries with {bytes} bytes are pending")]
     Busy {
-        /// How many wait.
+        /// Number of pending entries.
         entries: usize,
-        /// Their bytes.
+        /// Their total size in bytes.
         bytes: usize,
     },
-    /// An earlier append of the same [`Series`](crate::Series) failed. Nothing of this one was kept.
-    #[error("an entry before this one was not stored, so this one is not: the producer has to come again")]
+    /// An earlier append in the same [`Series`](crate::Series) failed. This append was not stored.
+    #[error("entry rejected because an earlier entry was not stored; the producer must reconnect")]
     AfterFailure,
     /// The topic was deleted.
     #[error("topic {} is deleted", .0.0)]
     TopicDeleted(crate::entries::TopicId),
     /// A table, key or subscription name is too long.
-    #[error("a name takes {bytes} bytes, the limit is {limit}")]
+    #[error("a name needs {bytes} bytes, but the limit is {limit}")]
     KeyTooLong {
-        /// Bytes with what the store adds.
+        /// Size of the key, including the store's overhead.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// An entry is longer than the engine takes.
-    #[error("an entry has {bytes} bytes, the limit is {limit}")]
+    /// An entry exceeds the engine's size limit.
+    #[error("an entry has {bytes} bytes, but the limit is {limit}")]
     EntryTooLarge {
-        /// Its bytes.
+        /// Size of the entry.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The object store did not do what it was asked.
+    /// A request to the object store failed.
     #[error("the object store failed: {0}")]
     Objects(PlaceError),
-    /// An object is not what was written, or is gone. What local disk has of its ledger stays.
-    #[error("the object store did not keep {object}: {what}")]
+    /// An object is missing or differs from what was written. The ledger's local copy is retained.
+    #[error("offloaded object {object} failed verification: {what}")]
     NotKept {
-        /// Its name.
+        /// Name of the object.
         object: String,
-        /// What is wrong with it.
+        /// Description of the problem.
         what: String,
     },
-    /// So many wait for the object store that no more may; [`Offload::until_free`](crate::Offload::until_free) tells
-    /// when.
-    #[error("too many reads wait for the object store")]
+    /// Too many reads are waiting for the object store. [`Offload::until_free`](crate::Offload::until_free)
+    /// resolves when a retry can succeed.
+    #[error("too many reads are waiting for the object store")]
     ObjectsBusy,
-    /// Nobody has said where ledgers are offloaded to ([`Store::offload_to`]).
-    #[error("no object store is configured to offload to, or to read offloaded ledgers from")]
+    /// No object store has been configured with [`Store::offload_to`].
+    #[error("no object store is configured for offloading or for reading offloaded ledgers")]
     NoObjectStore,
-    /// Where ledgers were to be offloaded to cannot be used.
+    /// The object store address is unusable.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// A ledger that is asked to be offloaded cannot be.
+    /// The ledger is not eligible for offloading.
     #[error("ledger {ledger} cannot be offloaded: it {why}")]
     CannotOffload {
-        /// Which.
+        /// The ledger ID.
         ledger: u64,
-        /// Why not.
+        /// The reason, as a predicate such as "is open".
         why: &'static str,
     },
-    /// The store is being closed.
+    /// The store is shutting down.
     #[error("the store is closed")]
     Closed,
-    /// The folder holds another format.
-    #[error("{folder} holds data of format {found}, this weir reads formats up to {expected}")]
+    /// The directory has an unsupported data format.
+    #[error("{folder} has data format {found}, but this weir reads formats up to {expected}")]
     Format {
-        /// Which folder.
+        /// Path of the directory.
         folder: String,
-        /// What it holds.
+        /// The format that was found.
         found: String,
-        /// The newest that we read.
+        /// The newest supported format.
         expected: u32,
     },
-    /// The folder is not there any more.
+    /// The data directory no longer exists.
     #[error(
-        "{folder} is gone, or something else is in its place: what weir keeps is not there. Put it back, or stop weir"
+        "data directory {folder} is missing or has been replaced; restore it or stop weir"
     )]
     Gone {
-        /// Which folder.
+        /// Path of the directory.
         folder: String,
     },
-    /// Another process has the folder open.
+    /// Another process has the directory open.
     #[error("{folder} is in use by another process")]
     InUse {
-        /// Which folder.
+        /// Path of the directory.
         folder: String,
     },
 }
@@ -186,12 +188,12 @@ impl From<io::Error> for StoreError {
 impl From<fjall::Error> for StoreError {
     fn from(error: fjall::Error) -> Self {
         match error {
-            // The engine's own text is a debug print; the system's is a sentence.
+            // The engine's message is debug output, so use the readable I/O error.
             fjall::Error::Io(error) => Self::from(error),
             fjall::Error::Storage(fjall::LsmError::Io(error)) => Self::from(error),
-            // A write behind the scenes failed; the engine logs which.
+            // A background write failed. The engine logs the details.
             fjall::Error::Poisoned => {
-                Self::from(io::Error::other("the engine could not write out what it holds"))
+                Self::from(io::Error::other("a background write of the storage engine failed"))
             }
             other => Self::Engine(Arc::new(other)),
         }
@@ -200,23 +202,23 @@ impl From<fjall::Error> for StoreError {
 
 /// The store of one broker.
 ///
-/// Closing it, by dropping it with everything it gave out, writes what is queued and waits for it.
+/// It closes when it and all handles obtained from it are dropped. Closing blocks until queued appends are
+/// written.
 pub struct Store {
     pub(crate) log: Arc<Log>,
     room: Arc<Room>,
 }
 
 impl Store {
-    /// Opens a folder, making it if it is not there.
+    /// Opens a data directory, creating it if necessary.
     ///
-    /// What is left of a deletion that was interrupted is not seen, and waits for
-    /// [`EntryLog::remove`]. Opening reads what the journal holds (at
-    /// most some 512 MiB) and one key a topic, whatever the number of entries: at a hundred times the
-    /// entries it takes no longer, at a hundred times the topics it reads a hundred times eight bytes.
+    /// Data of an interrupted deletion stays hidden until [`EntryLog::remove`] removes it. Opening replays
+    /// the journal (at most about 512 MiB) and reads one 8-byte key per topic, so its duration does not
+    /// depend on the number of entries.
     ///
     /// # Errors
-    /// When it is of another format, in use, or cannot be read.
-    #[expect(clippy::needless_pass_by_value, reason = "a caller makes its options for this call")]
+    /// Fails if the directory has an unsupported format, is in use, or cannot be read.
+    #[expect(clippy::needless_pass_by_value, reason = "callers build the options for this call")]
     pub fn open(folder: &Path, options: Options) -> Result<(Self, Recovered), StoreError> {
         Self::open_at(folder, &options, Faults::in_use(), system_clock())
     }
@@ -253,13 +255,14 @@ impl Store {
             File::open(folder)?.sync_all()?;
         }
         if format < FORMAT {
-            // Before anything of the new one is written: nobody takes that for the old one.
+            // Upgrade the format file before writing any new-format data, so that an older weir cannot
+            // misread it.
             write_format(folder)?;
         }
         let disk = Arc::new(Disk::open(&engine, lock, faults)?);
         repaired.extend(disk.recover_files()?);
         for sentence in &repaired {
-            tracing::warn!(folder = %folder.display(), "{sentence}");
+            tracing::warn!(directory = %folder.display(), "{sentence}");
         }
         let mut topics = disk.topics()?;
         topics.offloaded = disk.last_offloaded()?;
@@ -268,22 +271,23 @@ impl Store {
         Ok((Self { log: Arc::new(log), room: Arc::default() }, Recovered { topics: live, repaired }))
     }
 
-    /// Says when ledgers are closed, from the next entry on. Before: [`Rolling::BY_ENTRIES`].
+    /// Sets the rollover policy, effective from the next entry. The initial policy is
+    /// [`Rolling::BY_ENTRIES`].
     pub fn set_rolling(&self, rolling: Rolling) {
         self.log.set_rolling(rolling);
     }
 
-    /// The entries.
+    /// Returns the entry log.
     pub fn entries(&self) -> Arc<dyn EntryLog> {
         self.log.clone()
     }
 
-    /// Room for what waits to be written: one for all who store much.
+    /// Returns the memory budget that all high-volume writers share.
     pub fn room(&self) -> Arc<Room> {
         Arc::clone(&self.room)
     }
 
-    /// Metadata and cursors.
+    /// Returns the handle for metadata and cursors.
     pub fn records(&self) -> Records {
         Records::new(self.log.clone())
     }
@@ -298,7 +302,8 @@ fn lock(folder: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// The folder's format, if we read it; a folder without data gets ours.
+/// Returns the directory's format if it is supported. A directory without data is initialised with the
+/// current format.
 fn check_format(folder: &Path) -> Result<u32, StoreError> {
     let path = folder.join(FORMAT_FILE);
     let found = match fs::read_to_string(&path) {
@@ -307,16 +312,16 @@ fn check_format(folder: &Path) -> Result<u32, StoreError> {
                 Ok(found @ OLDEST_FORMAT..=FORMAT) => return Ok(found),
                 _ => version.chars().take(16).collect(),
             },
-            None => "unknown (its file `format` is not ours)".to_owned(),
+            None => "unknown (the `format` file was not written by weir)".to_owned(),
         },
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            "unknown (its file `format` is not text)".to_owned()
+            "unknown (the `format` file is not text)".to_owned()
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if !folder.join(ENGINE_FOLDER).try_exists()? {
                 return write_format(folder).map(|()| FORMAT);
             }
-            "unknown (its file `format` is missing)".to_owned()
+            "unknown (the `format` file is missing)".to_owned()
         }
         Err(error) => return Err(error.into()),
     };

@@ -1,8 +1,8 @@
-//! Whether one schema reads what another has written.
+//! Avro schema resolution: whether a reader schema can read data written with a writer schema.
 //!
-//! As Pulsar's broker finds out: it asks whether the resolution of the two holds an error anywhere. That is not all that
-//! the specification says (a symbol that the reader's enumeration lacks breaks only the message that has it), so no
-//! library that follows the specification would do.
+//! This follows the Pulsar broker, which checks whether the resolution of the two schemas contains an error
+//! anywhere. That check differs from the specification (a symbol missing from the reader's enum fails only
+//! the message that uses it), so a library that implements the specification cannot be used.
 //!
 //! Source: `Resolver` and `SchemaValidator` of Avro 1.12 for Java.
 
@@ -10,15 +10,15 @@ use std::collections::HashMap;
 
 use super::{Aliases, Avro, Field, Id, Primitive, Shape, short};
 
-/// The most steps that comparisons take together: two schemas of many records in unions have as many pairs of types as
-/// their product. A step is a pair, or a field or branch that is looked through for it.
+/// Step limit shared by all comparisons of one check. For two schemas with many records in unions, the number
+/// of type pairs is the product of their sizes. A step is one pair, or one field or branch scanned for it.
 const MOST_STEPS: usize = 2_000_000;
 
-/// How deep types may lie within each other. JSON bounds that only where they are written in place: by their names,
-/// each record may hold the one before it. At most 2 KiB of the stack are taken for each.
+/// Maximum nesting depth of types. The JSON limit bounds only inline definitions: through named references,
+/// each record can contain the previous one. Each level uses at most 2 KiB of stack.
 const MOST_DEPTH: usize = 500;
 
-/// What comparisons may still take, all together.
+/// Remaining steps, shared by all comparisons of one check.
 #[derive(Debug)]
 pub(crate) struct Effort {
     steps: usize,
@@ -30,18 +30,19 @@ impl Default for Effort {
     }
 }
 
-/// Two schemas are too much to compare.
+/// The comparison exceeded the step limit or the depth limit.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "it is too complex to compare: that takes over {steps} steps, or types lie over {depth} deep in each other",
+    "too complex to compare: the comparison needs more than {steps} steps, or types are nested more \
+         than {depth} levels deep",
     steps = MOST_STEPS,
     depth = MOST_DEPTH
 )]
 pub(crate) struct TooComplex;
 
-/// Whether `reader` reads all that `writer` has written.
+/// Returns whether `reader` can read all data written with `writer`.
 pub(super) fn reads(reader: &Avro, writer: &Avro, effort: &mut Effort) -> Result<bool, TooComplex> {
-    // Aliases may say that a field is another one.
+    // Equal schemas are always compatible, even if an alias maps one field to another.
     if reader == writer {
         return Ok(true);
     }
@@ -52,14 +53,14 @@ pub(super) fn reads(reader: &Avro, writer: &Avro, effort: &mut Effort) -> Result
     if pairs.left == 0 { Err(TooComplex) } else { Ok(fits) }
 }
 
-/// What has become of two types.
+/// Result of resolving a writer type against a reader type.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fit {
-    /// They have nothing to do with each other.
+    /// The two types themselves do not match.
     is_refused: bool,
-    /// Of two records: two fields have nothing to do with each other.
+    /// For two records: a pair of their fields does not match.
     has_refused_field: bool,
-    /// That is so, or it is so of something within them.
+    /// There is a mismatch at this level or in any nested type.
     breaks: bool,
 }
 
@@ -74,22 +75,22 @@ impl Fit {
 struct Pairs<'a> {
     reader: &'a Avro,
     writer: &'a Avro,
-    /// Pairs of records; fine as long as they are looked at.
+    /// Results for pairs of records. A pair counts as compatible while it is being resolved.
     seen: HashMap<(Id, Id), Fit>,
     equal: HashMap<(Id, Id), bool>,
-    /// Steps; without any, nothing that was found means anything.
+    /// At zero, all results are invalid.
     left: usize,
     depth: usize,
 }
 
 impl<'a> Pairs<'a> {
-    /// Takes so many steps; false if there are no more.
+    /// Consumes `steps` steps. Returns false if the budget is exhausted.
     fn take(&mut self, steps: usize) -> bool {
         self.left = self.left.saturating_sub(steps);
         self.left > 0
     }
 
-    /// Goes on to a pair that lies within the one that is looked at; false if there are no more steps, or it is too deep.
+    /// Descends into a nested pair. Returns false if the budget is exhausted or the depth limit is reached.
     fn enter(&mut self) -> bool {
         if self.depth == MOST_DEPTH {
             self.left = 0;
@@ -138,7 +139,7 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    /// Fields have to have a counterpart or a default; names of the records do not count.
+    /// Each reader field needs a matching writer field or a default. Record names are ignored.
     fn records(&mut self, pair: (Id, Id), written: &'a [Field], read: &'a [Field]) -> Fit {
         if let Some(known) = self.seen.get(&pair) {
             return *known;
@@ -168,7 +169,7 @@ impl<'a> Pairs<'a> {
         fit
     }
 
-    /// The branch of a reader's union that takes what was written as `w`.
+    /// Returns the branch of the reader's union that accepts writer type `w`.
     fn branch(&mut self, w: Id, branches: &[Id]) -> Option<Id> {
         let (writer, reader) = (self.writer, self.reader);
         let shape = |id: Id| &reader.nodes[id].shape;
@@ -205,7 +206,8 @@ impl<'a> Pairs<'a> {
         })
     }
 
-    /// Whether two unions, or what lies in them, are the same but for what no message shows.
+    /// Returns whether two unions, or types nested in them, are equal apart from attributes that do not
+    /// affect the encoding.
     fn are_equal(&mut self, w: Id, r: Id) -> bool {
         if !self.enter() {
             return false;
@@ -255,7 +257,7 @@ impl<'a> Pairs<'a> {
         &self.reader.aliases
     }
 
-    /// The full name of a written type, or what the reader calls it.
+    /// Returns the full name of a writer type after applying the reader's aliases.
     fn name(&self, w: Id) -> Option<&'a str> {
         let name = name(&self.writer.nodes[w].shape)?;
         Some(self.aliases().types.get(name).map_or(name, String::as_str))
@@ -267,7 +269,7 @@ impl<'a> Pairs<'a> {
         of_record.and_then(|known| known.get(&field.name)).map_or(&field.name, String::as_str)
     }
 
-    /// Whether their names are the same, namespaces aside.
+    /// Returns whether the two types have the same name, ignoring namespaces.
     fn have_one_name(&self, w: Id, r: Id) -> bool {
         self.name(w).map(short) == name(&self.reader.nodes[r].shape).map(short)
     }

@@ -1,4 +1,4 @@
-//! What Pulsar's broker says of pairs of schemas.
+//! Avro compatibility tests, including results recorded from the Pulsar broker.
 
 use super::{Avro, Effort, TooComplex};
 
@@ -6,11 +6,12 @@ fn reads(reader: &Avro, writer: &Avro) -> Result<bool, TooComplex> {
     reader.reads(writer, &mut Effort::default())
 }
 
-/// Written and read, and whether Pulsar 4.2.4 takes the second after the first (`AvroSchemaCompatibilityCheck`, BACKWARD).
+/// Each line has a writer schema, a reader schema, and whether Pulsar 4.2.4 accepts the second after the
+/// first (`AvroSchemaCompatibilityCheck`, BACKWARD).
 const PAIRS: &str = include_str!("pairs.txt");
 
 #[test]
-fn schemas_read_what_pulsar_says_they_read() {
+fn compatibility_matches_pulsar() {
     let mut wrong = Vec::new();
     for line in PAIRS.lines() {
         let mut words = line.split('\t');
@@ -20,7 +21,7 @@ fn schemas_read_what_pulsar_says_they_read() {
             wrong.push(line);
         }
     }
-    assert!(wrong.is_empty(), "{} pairs:\n{}", wrong.len(), wrong[..wrong.len().min(10)].join("\n"));
+    assert!(wrong.is_empty(), "{} pairs differ from Pulsar:\n{}", wrong.len(), wrong[..wrong.len().min(10)].join("\n"));
 }
 
 #[track_caller]
@@ -30,29 +31,29 @@ fn refused(definition: &str, because: &str) {
 }
 
 #[test]
-fn what_is_no_schema_says_why() {
-    refused("{", "no JSON");
-    refused("7", "7 is no schema");
+fn invalid_definitions_report_the_cause() {
+    refused("{", "invalid JSON");
+    refused("7", "7 is not a schema");
     refused(r#"{"name":"R"}"#, "has no type");
-    refused(r#""Other""#, "defined nowhere");
-    refused(r#"[["int"]]"#, "directly in another");
+    refused(r#""Other""#, "used before it is defined");
+    refused(r#"[["int"]]"#, "directly contains another");
     refused(r#"{"type":"record","name":"R","fields":[{"name":"a"}]}"#, r#"field "a" has no type"#);
     let twice = r#"{"type":"fixed","name":"F","size":1}"#;
     refused(&format!("[{twice},{twice}]"), "defined twice");
-    // Deeper than JSON is read.
-    refused(&format!("{}1{}", "[".repeat(500), "]".repeat(500)), "no JSON");
+    // Exceeds the JSON parser's nesting limit.
+    refused(&format!("{}1{}", "[".repeat(500), "]".repeat(500)), "invalid JSON");
 }
 
 #[test]
-fn a_record_may_hold_itself() {
+fn recursive_record_is_accepted() {
     let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
     let list = Avro::parse(list.as_bytes()).unwrap();
     assert!(reads(&list, &list).unwrap());
 }
 
 #[test]
-fn comparing_ends_whatever_is_compared() {
-    // Each of these records is looked at with each of the other's.
+fn comparison_stops_at_the_step_limit() {
+    // Every record of one union is compared with every record of the other.
     let union = |offset: usize| {
         let records = (0..3_000).map(|n| {
             let field = r#"{"name":"a","type":"int"}"#;
@@ -64,8 +65,8 @@ fn comparing_ends_whatever_is_compared() {
     reads(&union(10_000), &union(0)).unwrap_err();
 }
 
-/// A record of `length` records, each of which holds the one before it by its name. They are defined in another field
-/// than where comparing begins, so that it begins with the last.
+/// Builds a record with a chain of `length` records, each referring to the previous one by name. The
+/// definitions are in a field that is not compared, so the comparison starts at the last record.
 fn chain(length: usize, definitions: &str, link: fn(String) -> String) -> Avro {
     let record = |n: usize| {
         let field = match n {
@@ -84,7 +85,7 @@ fn chain(length: usize, definitions: &str, link: fn(String) -> String) -> Avro {
 }
 
 #[test]
-fn records_that_hold_each_other_by_name_take_no_more_stack_than_there_is() {
+fn long_reference_chain_does_not_overflow_the_stack() {
     let plain: fn(String) -> String = |name| name;
     let optional: fn(String) -> String = |name| format!(r#"["null",{name}]"#);
     let turned: fn(String) -> String = |name| format!(r#"[{name},"null"]"#);
@@ -95,7 +96,7 @@ fn records_that_hold_each_other_by_name_take_no_more_stack_than_there_is() {
             compare(20_000).unwrap_err();
         }
     };
-    // Half of what a thread has that compares them.
+    // Half the stack size of the threads that run comparisons in production.
     let thread = std::thread::Builder::new().stack_size(1024 * 1024).spawn(compare).unwrap();
     thread.join().unwrap();
 }

@@ -1,4 +1,4 @@
-//! Removing what is hidden already, in steps between which others are served.
+//! Incremental removal of data that is already hidden from readers. Other requests run between the steps.
 
 use std::ops::{Bound, Range};
 
@@ -9,11 +9,11 @@ use crate::entries::TopicId;
 use crate::layout;
 use crate::store::StoreError;
 
-/// Keys that one step of a deletion removes.
+/// Number of keys removed per step.
 const DELETE_STEP: usize = 1024;
 
 impl Disk {
-    /// Marks a topic as being deleted, durably; from here on a crash does not bring it back.
+    /// Durably marks a topic as being deleted. After this, a crash does not restore it.
     pub(crate) fn begin_deletion(&self, topic: TopicId) -> Result<(), StoreError> {
         self.commit(Durability::Machine, |engine, batch| {
             batch.insert(&engine.topics, layout::topic_key(topic), layout::deleting_topic());
@@ -21,8 +21,8 @@ impl Disk {
         })
     }
 
-    /// Removes what a topic has, in steps, so that no batch grows with the topic; `go_on` is asked before
-    /// each. Gives back whether nothing is left.
+    /// Removes a topic's data in steps, so that batch size does not depend on topic size. Calls
+    /// `should_continue` before each step. Returns whether the removal is complete.
     pub(crate) fn finish_deletion(
         &self,
         topic: TopicId,
@@ -32,7 +32,8 @@ impl Disk {
             return Ok(false);
         }
         let from = layout::topic_key(topic);
-        // Behind the topic's last key: two numbers, or text, in which this byte is never found.
+        // An upper bound for the topic's keys, which continue with two numbers or with UTF-8 text, where this
+        // byte never occurs.
         let to = [&from[..], &[u8::MAX; 17]].concat();
         let all = &from[..]..&to[..];
         if !self.remove_entries(all.clone(), all, go_on)? {
@@ -52,24 +53,26 @@ impl Disk {
         Ok(true)
     }
 
-    /// Removes entries, where none is appended any more, as [`remove_range`](Self::remove_range) does; and gives back the
-    /// room of files that hold nothing but what lies `around` them, where nothing is left either, nor will be. What lies in
-    /// a file together with other entries takes room until the engine merges that file.
+    /// Removes the entries in `removed`, like [`remove_range`](Self::remove_range), and drops the engine's
+    /// table files that fall entirely within `enclosing`. Nothing may be appended to either range again, and
+    /// `enclosing` must contain no other live entries. Removed entries that share a file with live ones
+    /// occupy disk space until the engine compacts that file.
     ///
-    /// Some may be seen again until it has come to its end, so whoever hides them does so until then; those around them
-    /// may be for good, after a crash.
+    /// Removed entries can reappear until this call completes, so the caller must keep hiding them. After a
+    /// crash, other entries in `enclosing` can reappear permanently.
     pub(crate) fn remove_entries(
         &self,
         gone: Range<&[u8]>,
         around: Range<&[u8]>,
         go_on: &dyn Fn() -> bool,
     ) -> Result<bool, StoreError> {
-        // First, so that the journal has all removals: what it has of the entries may be read again at the next start.
+        // Delete the keys first, so that the journal has all tombstones: journaled entries may be replayed at
+        // the next start.
         if !self.remove_range(|engine| &engine.entries, gone.start, gone.end, go_on)? {
             return Ok(false);
         }
         let Range { start: from, end: to } = around;
-        // Dropping none costs five fsyncs while others wait.
+        // Dropping an empty set of files still costs five fsyncs and blocks other requests.
         let has_files = self.read(|engine| {
             let version = engine.entries.tree.current_version();
             let has_one = version.iter_tables().any(|table| {
@@ -81,18 +84,19 @@ impl Disk {
         if !has_files {
             return Ok(true);
         }
-        // Removals are small, and would be merged with what they remove only when much else has been written.
+        // Tombstones are small, so compaction would merge them with the entries only after many more writes.
         let dropped = self.read(|engine| {
             let before = engine.entries.disk_space();
             engine.entries.tree.drop_range::<&[u8], _>(from..to).map_err(fjall::Error::from)?;
             Ok(engine.entries.disk_space() < before)
         })?;
-        // A file that went may have held the removal of what lies in one that stays.
+        // A dropped file may have held tombstones for entries in a file that remains.
         if !self.remove_range(|engine| &engine.entries, from, to, go_on)? {
             return Ok(false);
         }
         if dropped {
-            // The engine lets go of files when it begins to write out what it holds, if it holds something.
+            // The engine releases dropped files when it starts a flush, and it flushes only a non-empty
+            // memtable.
             self.commit(Durability::Process, |engine, batch| {
                 batch.remove(&engine.entries, from);
                 Ok(())
@@ -102,8 +106,8 @@ impl Disk {
         Ok(true)
     }
 
-    /// Removes the keys from `from` (inclusive) to `to` (exclusive) of a table, in steps; `go_on` is asked
-    /// before each. Gives back whether nothing is left.
+    /// Removes a table's keys from `from` (inclusive) to `to` (exclusive) in steps. Calls `should_continue`
+    /// before each step. Returns whether the removal is complete.
     pub(crate) fn remove_range(
         &self,
         table: fn(&Engine) -> &Keyspace,

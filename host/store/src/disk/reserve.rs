@@ -1,7 +1,8 @@
-//! Room that is kept back for when the disk is full.
+//! Disk space reserve for when the disk is full.
 //!
-//! Whatever gives room back is written down first: an acknowledgement, a deletion, an offload. So a file holds some, and
-//! goes when nothing else is left. From then on all is written but entries, until there is room for the file again.
+//! Every operation that frees space (an acknowledgement, a deletion, an offload) must first persist a record.
+//! A reserve file therefore holds some space and is deleted when no other space is left. From then on, all
+//! writes except appends are accepted, until there is enough space to recreate the file.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,22 +15,22 @@ use super::ROOM_BYTES;
 
 const FILE: &str = "reserve";
 
-/// Enough for the engine to write out what it holds in memory …
+/// Size of the reserve: enough for the engine to flush its memtables.
 const BYTES: u64 = 64 << 20;
-/// … on a disk that has so many times as much.
+/// A reserve is held only on a disk that is at least this many times its size.
 const SHARE: u64 = 4;
 
-/// Holds the reserve in a data folder if that leaves room for entries, and gives it up if not. Says whether there is room
-/// for entries.
+/// Allocates the reserve in a data directory if that leaves space for entries, and releases it otherwise.
+/// Returns whether there is space for entries.
 ///
 /// # Errors
-/// When the file system does not say what it has, or the file cannot be removed.
+/// Fails if the file system's free space cannot be queried or the file cannot be removed.
 pub(super) fn hold_or_give_up(folder: &Path) -> io::Result<bool> {
     let (disk, path) = (statvfs(folder)?, folder.join(FILE));
     if disk.f_blocks.saturating_mul(disk.f_frsize) < BYTES * SHARE {
         return Ok(true);
     }
-    // There may be none yet. Its blocks are counted in 512 bytes.
+    // The file may not exist yet. `blocks` counts units of 512 bytes.
     let held = fs::metadata(&path).map_or(0, |file| file.blocks() * 512);
     if disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(held) < BYTES + 2 * ROOM_BYTES as u64 {
         if held > 0 {
@@ -37,12 +38,12 @@ pub(super) fn hold_or_give_up(folder: &Path) -> io::Result<bool> {
         }
         return Ok(false);
     }
-    // Without a length, it is empty to whoever copies the folder.
+    // The file length stays zero, so a copy of the directory gets an empty file.
     let take = |file| Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, BYTES)?);
     if held < BYTES
         && let Err(error) = File::create(path).and_then(take)
     {
-        tracing::info!(%error, "no room is kept back for when the disk is full");
+        tracing::info!(%error, "cannot allocate the disk space reserve; continuing without it");
     }
     Ok(true)
 }

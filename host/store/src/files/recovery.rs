@@ -1,15 +1,15 @@
-//! Files and the heads of their runs, made to agree whenever the engine is opened.
+//! Ledger file recovery: reconciles the files with their run headers whenever the engine is opened.
 //!
-//! After a crash either may be ahead of the other, in ledgers that were open:
+//! After a crash, either side may be ahead of the other for ledgers that were open:
 //!
-//! | the machine ended | so | and then |
+//! | Time of the power failure | Result | Recovery |
 //! | --- | --- | --- |
-//! | after a file was synced, before the journal was | heads are missing | they are taken from the file |
-//! | while a file was written | its end is torn | that is cut, unless a later write shows that it was synced: then the store is not opened |
-//! | after the journal was synced, before a file was (appends do not wait for the disk) | bodies are missing | the ledger ends before the first of them |
+//! | After a file was synced, before the journal was | Headers are missing | They are restored from the file |
+//! | During a write to a file | The file has a torn tail | The tail is truncated. If a later write proves that it was synced, the store refuses to open instead |
+//! | After the journal was synced, before a file was (appends are not synced) | Bodies are missing | The ledger ends before the first missing body |
 //!
-//! What is known to have been synced is not looked at: if it is not as it was written, that is damage, which whoever reads it is
-//! told. So this reads what the last second brought, and opens one file for each topic that has one.
+//! Data that is known to have been synced is not checked. If it is corrupt, the error is reported on read.
+//! Recovery therefore reads only the last second of data, and opens one file for each topic that has one.
 
 use std::fs::File;
 use std::ops::Range;
@@ -24,22 +24,22 @@ use crate::entries::Position;
 use crate::layout::{self, Body, Frame, Marks, Run, TopicState, Written};
 use crate::store::StoreError;
 
-/// How far the next write is looked for behind one that is broken: several groups.
+/// How far to search for a later write after a corrupt one. This covers several group commits.
 const SEARCHED_BYTES: u64 = 64 << 20;
 
-/// What was cut from a ledger, which is named by its file.
+/// A truncation of a ledger, which is identified by its file path.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Cut {
-    #[error("cut an unfinished write from the end of ledger {}: bytes {} to {}", .0.display(), .1.start, .1.end)]
+    #[error("truncated an incomplete write at the end of ledger {}: bytes {} to {}", .0.display(), .1.start, .1.end)]
     Torn(PathBuf, Range<u64>),
-    /// Entries that were acknowledged without waiting for the disk.
-    #[error("entries {} to {} of ledger {} were not synced, and are lost", .1.start, .1.end - 1, .0.display())]
+    /// Entries that were acknowledged without a sync.
+    #[error("entries {} to {} of ledger {} were not synced and are lost", .1.start, .1.end - 1, .0.display())]
     Lost(PathBuf, Range<u64>),
 }
 
 impl Files {
-    /// Puts into a batch, which is to be durable, what makes the engine agree with the files. No file that is there is
-    /// appended to after that.
+    /// Adds the changes that reconcile the engine with the files to `batch`, which the caller must commit
+    /// durably. Existing files are never appended to afterwards.
     pub(crate) fn recover(
         &self,
         engine: &Engine,
@@ -79,7 +79,8 @@ impl Files {
             file.sync_data()?;
             sync_folder(&self.folder_of(id.topic))?;
             sync_folder(&self.folder)?;
-            // What the system could not write out it still shows, until it forgets it. Not every one does that when asked.
+            // The page cache still serves data that failed to be written back, until it is evicted. Not every
+            // system honours this request.
             let _ = fadvise(file, 0, None, Advice::DontNeed);
         }
         if let Some(lost) = first_lost(engine, id, file.as_ref(), unsynced)? {
@@ -96,7 +97,8 @@ impl Files {
         }
         if shows_a_sync(id, &file, whole + 1..length)? {
             return Err(StoreError::damaged(&format!(
-                "ledger {} is broken at byte {whole}, and was synced beyond that: this is no torn tail",
+                "ledger {} is corrupt at byte {whole} but was synced beyond that point, so this is \
+                     not a torn tail",
                 path.display()
             )));
         }
@@ -105,7 +107,7 @@ impl Files {
     }
 }
 
-/// The first of these entries whose run the file does not hold.
+/// Returns the first entry in `entries` whose run is missing from the file.
 fn first_lost(
     engine: &Engine,
     id: LedgerId,
@@ -127,8 +129,8 @@ fn first_lost(
     Ok(None)
 }
 
-/// Puts the heads of the runs from a position on into the batch, as long as they are whole and hold the next of these entries.
-/// Gives back the position behind them.
+/// Adds the headers of the runs from `position` onwards to the batch, for as long as each run is intact and
+/// continues the range `entries`. Returns the file position after the last such run.
 fn adopt(
     engine: &Engine,
     batch: &mut OwnedWriteBatch,
@@ -156,20 +158,21 @@ fn adopt(
     Ok(position)
 }
 
-/// Whether a record begins among these bytes that was written when all before it was synced.
+/// Returns whether a record that starts within `range` was written after all preceding data had been synced.
 fn shows_a_sync(id: LedgerId, file: &File, among: Range<u64>) -> Result<bool, StoreError> {
     let length = (among.end - among.start).min(SEARCHED_BYTES) as usize;
     let Some(bytes) = read_at(file, among.start, length)? else { return Ok(false) };
     Ok((0..length).any(|at| {
         Frame::decode(&bytes[at..]).filter(|frame| frame.follows_sync).is_some_and(|frame| {
             let head = bytes[at + Frame::BYTES..].get(..frame.head_bytes());
-            // What producers sent may look like a frame; a head of the right length is rare enough to be hashed.
+            // A payload can look like a frame. Headers with a plausible length are rare, so hashing each one
+            // is cheap.
             head.is_some_and(|head| Run::may_be_filed(head) && frame.is_of(id.ledger, head))
         })
     }))
 }
 
-/// The number behind that of the last entry which the engine has of a ledger.
+/// Returns the entry ID after the ledger's last entry in the engine.
 fn next_entry(engine: &Engine, id: LedgerId) -> Result<u64, StoreError> {
     let Some(last) = engine.entries.range(keys(id, 0..u64::MAX)).next_back() else { return Ok(0) };
     Ok(layout::decode_entry_key(&last.key()?)?.entry + 1)

@@ -1,4 +1,5 @@
-//! Folders as the end of a machine leaves them: the engine of one moment, with the files of another.
+//! Ledger file tests. They simulate a power failure by combining the engine from one point in time with files
+//! from another.
 
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
@@ -20,14 +21,14 @@ use crate::writer::{Syncer, Writer};
 const A: TopicId = TopicId(1);
 const B: TopicId = TopicId(2);
 
-/// Entries that go into a file, and that do not.
+/// Entry sizes that do and do not go into a ledger file.
 const LARGE: usize = WORTH_A_WRITE;
 const SMALL: usize = 10;
 
-/// The file of the first ledger of `A`.
+/// File of the first ledger of topic `A`.
 const FILE: &str = "ledgers/1/0";
 
-/// A store in which no sync comes in its own time.
+/// A store with periodic syncing disabled.
 struct Running {
     store: Store,
     folder: TempDir,
@@ -54,7 +55,7 @@ impl Running {
         Self { store, folder, repaired: recovered.repaired }
     }
 
-    /// Appends entries as one group: of each its topic, the letter that it is made of, and its length.
+    /// Appends entries as one group commit. Each tuple is the topic, the fill byte and the length.
     fn group(&self, entries: &[(TopicId, u8, usize)]) -> Vec<Result<Position, StoreError>> {
         let (log, all, (sender, answers)) = (self.store.entries(), entries.to_vec(), unbounded());
         let queue = move |_: &mut Writer| {
@@ -73,7 +74,7 @@ impl Running {
         answers.iter().collect()
     }
 
-    /// Appends an entry for each letter, one by one: a large one for a capital.
+    /// Appends one entry per letter, sequentially. A capital letter gives a large entry.
     fn append(&self, letters: &str) {
         for letter in letters.bytes() {
             let length = if letter.is_ascii_uppercase() { LARGE } else { SMALL };
@@ -81,7 +82,7 @@ impl Running {
         }
     }
 
-    /// What is there, if all that counts it agrees.
+    /// Returns the first letter of each stored entry, after checking that all byte counts agree.
     #[track_caller]
     fn letters(&self) -> String {
         let log = self.store.entries();
@@ -92,7 +93,7 @@ impl Running {
         entries.iter().map(|entry| char::from(entry.bytes[0])).collect()
     }
 
-    /// Appends a group for which the file of `A` has no room.
+    /// Appends a group while writes to the file of topic `A` fail with "no space left".
     fn fill_the_disk(&self, entries: &[(TopicId, u8, usize)]) {
         let (path, aside) = (self.folder.path().join(FILE), self.folder.path().join("aside"));
         fs::rename(&path, &aside).unwrap();
@@ -109,7 +110,7 @@ impl Running {
         files.is_ok_and(|mut files| files.next().is_some())
     }
 
-    /// Its folder as it is now.
+    /// Copies the data directory in its current state.
     fn copy(&self) -> TempDir {
         let copy = tempfile::tempdir().unwrap();
         let copied = Command::new("cp").arg("-R").arg(self.folder.path().join(".")).arg(copy.path()).status();
@@ -122,7 +123,8 @@ impl Running {
     }
 }
 
-/// Opens a folder, with this as its file; what is there and what was cut. It goes on from there, and stays so.
+/// Opens `dir` with `file` as its ledger file and checks the entries and the reported truncation. Then checks
+/// that new appends work and survive another restart.
 #[track_caller]
 fn check(folder: TempDir, file: Option<&[u8]>, letters: &str, cut: Option<&str>) {
     let path = folder.path().join(FILE);
@@ -136,7 +138,7 @@ fn check(folder: TempDir, file: Option<&[u8]>, letters: &str, cut: Option<&str>)
 }
 
 #[test]
-fn a_file_takes_what_is_worth_its_sync() {
+fn only_large_writes_go_to_ledger_files() {
     let filed = |running: Running, entries: &[(TopicId, u8, usize)]| {
         assert!(running.group(entries).iter().all(Result::is_ok));
         assert_eq!(running.letters().len(), entries.iter().filter(|(topic, ..)| *topic == A).count());
@@ -149,7 +151,7 @@ fn a_file_takes_what_is_worth_its_sync() {
 }
 
 #[test]
-fn few_files_wait_for_a_sync() {
+fn number_of_unsynced_files_is_bounded() {
     let running = Running::unsynced(9);
     let entries: Vec<_> = (0..2 * MAX_UNSYNCED as u64).map(|topic| (TopicId(topic), 0, LARGE)).collect();
     assert!(running.group(&entries).iter().all(Result::is_ok));
@@ -157,7 +159,7 @@ fn few_files_wait_for_a_sync() {
 }
 
 #[test]
-fn the_journal_is_synced_for_a_new_file_and_for_what_lies_in_none() {
+fn journal_is_synced_only_for_new_files_and_inline_entries() {
     let (folder, (count, syncs)) = (tempfile::tempdir().unwrap(), unbounded());
     let faults = Faults::new(move |point| {
         count.send(point).unwrap();
@@ -172,7 +174,7 @@ fn the_journal_is_synced_for_a_new_file_and_for_what_lies_in_none() {
 }
 
 #[test]
-fn heads_that_the_journal_has_lost_are_found_in_the_file() {
+fn headers_missing_from_the_journal_are_restored_from_the_file() {
     let running = Running::synced();
     running.append("Ab");
     let earlier = running.copy();
@@ -182,7 +184,7 @@ fn heads_that_the_journal_has_lost_are_found_in_the_file() {
 }
 
 #[test]
-fn a_torn_end_is_cut() {
+fn torn_tail_is_truncated() {
     let running = Running::synced();
     running.append("A");
     let earlier = [(); 6].map(|()| running.copy());
@@ -195,33 +197,33 @@ fn a_torn_end_is_cut() {
     let has_holes = [whole, whole + 30, file.len() - 1].map(changed);
     for (earlier, torn) in earlier.into_iter().zip(ends_early.iter().chain(&has_holes)) {
         let cut =
-            format!("cut an unfinished write from the end of ledger FILE: bytes {whole} to {}", torn.len());
+            format!("truncated an incomplete write at the end of ledger FILE: bytes {whole} to {}", torn.len());
         check(earlier, Some(torn), "AB", Some(&cut));
     }
 }
 
 #[test]
-fn a_broken_write_is_torn_only_if_no_other_came_behind_it() {
+fn corrupt_write_is_a_torn_tail_only_if_it_is_the_last() {
     let running = Running::synced();
     running.append("A");
     let (torn, damaged, whole) = (running.copy(), running.copy(), running.file().len());
     let broken = || [&running.file()[..whole], &[0; 512], &running.file()[whole + 512..]].concat();
     assert!(running.group(&[(A, b'B', 100_000); 3]).iter().all(Result::is_ok));
     let cut =
-        format!("cut an unfinished write from the end of ledger FILE: bytes {whole} to {}", broken().len());
+        format!("truncated an incomplete write at the end of ledger FILE: bytes {whole} to {}", broken().len());
     check(torn, Some(&broken()), "A", Some(&cut));
     running.append("C");
     fs::write(damaged.path().join(FILE), broken()).unwrap();
-    let error = Store::open(damaged.path(), Options::default()).err().expect("is refused").to_string();
-    assert!(error.ends_with("was synced beyond that: this is no torn tail"), "{error}");
+    let error = Store::open(damaged.path(), Options::default()).err().expect("opening fails").to_string();
+    assert!(error.ends_with("was synced beyond that point, so this is not a torn tail"), "{error}");
     assert!(fs::read(damaged.path().join(FILE)).unwrap() == broken(), "the file was changed");
 }
 
 #[test]
-fn a_ledger_ends_before_the_first_body_that_never_reached_the_disk() {
+fn ledger_ends_before_the_first_lost_body() {
     let running = Running::unsynced(99);
     running.append("aBc");
-    let cut = |first| format!("entries {first} to 5 of ledger FILE were not synced, and are lost");
+    let cut = |first| format!("entries {first} to 5 of ledger FILE were not synced and are lost");
     let earlier = running.file();
     running.append("DeF");
     check(running.copy(), Some(&running.file()), "aBcDeF", None);
@@ -230,7 +232,7 @@ fn a_ledger_ends_before_the_first_body_that_never_reached_the_disk() {
 }
 
 #[test]
-fn what_was_synced_and_is_damaged_is_told_and_not_cut() {
+fn corruption_of_synced_data_is_reported_and_not_truncated() {
     let (each, in_time, closed) = (Running::synced(), Running::unsynced(99), Running::unsynced(3));
     let noted = Running::unsynced(99);
     [&each, &in_time, &closed, &noted].into_iter().for_each(|running| running.append("aBCd"));
@@ -243,15 +245,15 @@ fn what_was_synced_and_is_damaged_is_told_and_not_cut() {
         let again = Running::on(folder, &Options::default());
         let read = |entry| again.store.entries().read(A, Position { ledger: 0, entry }, 9, usize::MAX);
         assert_eq!((read(0).unwrap().len(), read(2).unwrap().len(), again.repaired.len()), (1, 2, 0));
-        let expected = format!("{} does not hold what was written at bytes 78 to 16462", path.display());
+        let expected = format!("{} is corrupt at bytes 78 to 16462", path.display());
         assert_eq!(read(1).unwrap_err().to_string(), format!("stored data is damaged: {expected}"));
     }
 }
 
 #[test]
-fn of_a_group_that_finds_the_disk_full_nothing_stays() {
+fn group_that_hits_a_full_disk_leaves_no_entries() {
     let running = Running::unsynced(99);
-    // In whatever order they are written, the one that fails is hardly the first.
+    // With this many topics, the failing file is unlikely to be written first.
     let group = |letter| (1..40).map(|topic| (TopicId(topic), letter, LARGE)).collect::<Vec<_>>();
     assert!(running.group(&group(b'A')).iter().all(Result::is_ok));
     running.store.log.disk.sync().unwrap();
@@ -264,7 +266,7 @@ fn of_a_group_that_finds_the_disk_full_nothing_stays() {
 }
 
 #[test]
-fn no_entry_is_cut_under_those_who_remember_it() {
+fn losing_acknowledged_entries_requires_a_restart() {
     let running = Running::unsynced(99);
     running.append("A");
     running.store.log.disk.sync().unwrap();
@@ -272,11 +274,11 @@ fn no_entry_is_cut_under_those_who_remember_it() {
     fs::write(running.folder.path().join("ledgers/2/1"), "never written out").unwrap();
     running.fill_the_disk(&[(A, b'C', LARGE)]);
     let error = running.group(&[(A, b'd', SMALL)]).remove(0).unwrap_err().to_string();
-    assert!(error.contains("were not synced, and are lost: start weir anew"), "{error}");
+    assert!(error.contains("were not synced and are lost; restart weir"), "{error}");
 }
 
 #[test]
-fn a_read_goes_on_behind_files_that_are_removed_under_it() {
+fn read_continues_after_its_files_are_removed() {
     let running = Running::synced();
     let log = running.store.entries();
     for letter in ["A", "B", "C"] {
@@ -293,7 +295,7 @@ fn a_read_goes_on_behind_files_that_are_removed_under_it() {
 }
 
 #[test]
-fn files_go_with_their_ledgers_and_their_topic() {
+fn files_are_removed_with_their_ledger_or_topic() {
     let running = Running::unsynced(2);
     running.append("ABCDE");
     assert_eq!(running.letters(), "ABCDE");

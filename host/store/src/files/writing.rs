@@ -1,9 +1,10 @@
-//! Which entries go into files, and what has to be synced for them.
+//! Ledger file writes: which entries go into files, and which syncs they need.
 //!
-//! A file is written before the batch that holds its heads, and holds those too. So one sync, the file's, makes entries
-//! durable: `recovery.rs` finds what the journal has lost. It is led by two marks of each open ledger that has a file: where
-//! the heads that the engine has end, and, if appends do not wait for the disk, up to which entry the file is synced. A
-//! closed ledger has no marks: its file is synced before the batch that closes it.
+//! A file is written before the batch that contains its run headers, and the file contains those headers too.
+//! A single sync of the file therefore makes the entries durable, because `recovery.rs` restores any headers
+//! that the journal lost. Recovery uses two marks for each open ledger that has a file: where the headers
+//! known to the engine end and, if appends are not synced, up to which entry the file is synced. A closed
+//! ledger has no marks, because its file is synced before the batch that closes it.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
@@ -17,39 +18,40 @@ use crate::entries::{Counts, Position};
 use crate::layout::{self, FILED_RUN_BYTES, Marks, NewRun, RUN_BYTES, Written};
 use crate::store::StoreError;
 
-/// From so many bytes on a file is the faster place, as long as it costs no further sync …
+/// Size from which a ledger file is faster than the engine, if it needs no additional sync.
 pub(crate) const WORTH_A_WRITE: usize = 16 << 10;
-/// … and from so many if it does.
+/// Size from which a ledger file is faster even though it needs an additional sync.
 pub(super) const WORTH_A_SYNC: usize = 1 << 20;
 
-/// So many files may wait for the next sync; until then, other ledgers' entries go to the engine.
+/// Maximum number of files waiting for the next sync. At the limit, entries of other ledgers go to the
+/// engine.
 pub(super) const MAX_UNSYNCED: usize = 64;
 
-/// What one ledger gets of a group of appends.
+/// The part of a group commit that belongs to one ledger.
 pub(crate) struct Piece<'a> {
     pub(crate) id: LedgerId,
-    /// The number of its first entry.
+    /// ID of the first entry.
     pub(crate) first: u64,
-    /// What the topic took before that one.
+    /// The topic's cumulative counts before the first entry.
     pub(crate) before: Counts,
-    /// How many messages each has, and its bytes.
+    /// Message count and payload of each entry.
     pub(crate) entries: Vec<(u32, &'a [u8])>,
-    /// The ledger is closed behind it.
+    /// Whether the ledger is closed after these entries.
     pub(crate) is_last: bool,
 }
 
-/// A file that was written since the last sync.
+/// A file that has been written since the last sync.
 pub(super) struct Unsynced {
-    /// Kept open, or the system might forget that it could not write it out.
+    /// Kept open, because the kernel might otherwise discard a writeback error.
     open: Open,
-    /// The entry behind those in it.
+    /// The entry ID after the last entry in the file.
     entry: u64,
 }
 
-/// A file that is written, with all that its sync takes.
+/// A file that is open for writing, with the handles needed to sync it.
 struct Open {
     file: File,
-    /// The folders that name it, if it is new.
+    /// The two parent directories, if the file is new.
     folders: Option<[File; 2]>,
 }
 
@@ -61,7 +63,7 @@ impl Open {
 }
 
 impl Piece<'_> {
-    /// The end of a ledger that gets no more entries.
+    /// Returns an empty slice that closes a ledger.
     pub(crate) fn end_of(id: LedgerId) -> Self {
         Self { id, first: 0, before: Counts::default(), entries: Vec::new(), is_last: true }
     }
@@ -70,7 +72,7 @@ impl Piece<'_> {
         self.entries.iter().map(|(_, bytes)| bytes.len()).sum()
     }
 
-    /// Its entries as runs of at most so many bytes, each with the position of its last one.
+    /// Splits the entries into runs of at most `max_bytes` bytes, each with the position of its last entry.
     fn runs(&self, most: usize) -> impl Iterator<Item = (Position, NewRun<'_>)> {
         NewRun::split(self.before, &self.entries, most).scan(self.first, |next, run| {
             *next += run.holds().entries;
@@ -80,8 +82,8 @@ impl Piece<'_> {
 }
 
 impl Files {
-    /// Puts a group's entries into files, or into its batch. Gives back how durable the batch has to be, for all of it to be
-    /// as durable as is `wanted`.
+    /// Writes a group's entries to ledger files or adds them to `batch`. Returns the durability with which
+    /// the batch must be committed for the whole group to have the `required` durability.
     pub(crate) fn put(
         &self,
         engine: &Engine,
@@ -109,13 +111,14 @@ impl Files {
         Ok(if files_suffice { Durability::Process } else { wanted })
     }
 
-    /// A group has failed, and its producers will send it again: what files have of it is not to be taken for entries.
+    /// Records that a group commit has failed. Producers will resend it, so recovery must not restore its
+    /// entries from the files.
     pub(crate) fn refuse(&self, pieces: &[Piece<'_>]) {
         let filled = pieces.iter().filter(|piece| !piece.entries.is_empty());
         self.refused.lock().extend(filled.map(|piece| (piece.id, piece.first)));
     }
 
-    /// Syncs all that was written so far, and notes so in a batch.
+    /// Syncs all files written so far and records that in `batch`.
     pub(crate) fn sync(&self, engine: &Engine, batch: &mut OwnedWriteBatch) -> Result<(), StoreError> {
         for (id, entry) in self.sync_those(|_| true)? {
             Marks::put_synced(&engine.marks, batch, id, entry);
@@ -123,7 +126,7 @@ impl Files {
         Ok(())
     }
 
-    /// Syncs some of the files that wait, whatever becomes of each. Gives back the entry behind those in each.
+    /// Syncs the selected pending files, continuing after errors. Returns the next entry ID for each file.
     fn sync_those(&self, is_meant: impl Fn(LedgerId) -> bool) -> Result<Vec<(LedgerId, u64)>, StoreError> {
         let mut outcome = self.syncing.lock();
         let those: Vec<_> = self.unsynced.lock().extract_if(|id, _| is_meant(*id)).collect();
@@ -147,7 +150,7 @@ impl Files {
         }
     }
 
-    /// Writes a piece at the end of its file, and puts its heads into the batch.
+    /// Appends a slice to its ledger file and adds its run headers to the batch.
     fn append(
         &self,
         engine: &Engine,
@@ -166,7 +169,7 @@ impl Files {
         }
         let mut parts: Vec<_> = records.iter().flat_map(layout::Record::parts).map(IoSlice::new).collect();
         if let Err(error) = write_all_at(&open.file, &mut parts, begin) {
-            // For its room. If not even that can be done, recovery does it.
+            // Free the disk space. If this fails too, recovery truncates the file.
             let _ = open.file.set_len(begin);
             return Err(error.into());
         }
@@ -184,12 +187,12 @@ impl Files {
         Ok(())
     }
 
-    /// Opens a ledger's file, or makes it, and says where it goes on.
-    /// `None` if the process can open no more files: the engine needs none.
+    /// Opens or creates a ledger's file and returns it with its append position. Returns `None` if the
+    /// process is out of file descriptors, so that the caller falls back to the engine, which needs none.
     fn end_of(&self, engine: &Engine, id: LedgerId) -> Result<Option<(Open, u64)>, StoreError> {
         let written = Marks::written(&engine.marks, id)?;
         let (folder, is_new) = (self.folder_of(id.topic), written.is_none());
-        // Not the folders above it: if those are gone, so is the store.
+        // Do not create parent directories: if they are missing, the store is gone.
         if is_new && !folder.try_exists()? {
             fs::create_dir(&folder)?;
         }
@@ -206,7 +209,7 @@ impl Files {
         }
     }
 
-    /// Syncs the file of a ledger that this batch closes, and takes its marks away.
+    /// Syncs the file of a ledger that this batch closes, and removes the ledger's marks.
     fn close(&self, engine: &Engine, batch: &mut OwnedWriteBatch, id: LedgerId) -> Result<(), StoreError> {
         if Marks::written(&engine.marks, id)?.is_some() {
             self.sync_those(|other| other == id)?;

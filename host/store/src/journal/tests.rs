@@ -1,4 +1,4 @@
-//! Tails as a crash of the machine leaves them, made by hand behind writes of a real store.
+//! Journal repair tests. They append synthetic torn tails to the journal of a real store.
 
 use bytes::Bytes;
 use tempfile::TempDir;
@@ -9,11 +9,11 @@ use crate::store::{ENGINE_FOLDER, Options, Recovered, Store};
 
 const TOPIC: TopicId = TopicId(1);
 
-/// A store with entries `0`, `1` and `2` of 10,000 bytes, each written by itself, and closed.
+/// A closed store with three entries `0`, `1` and `2` of 10,000 bytes, each in its own write.
 struct Closed {
     folder: TempDir,
     journal: PathBuf,
-    /// Where each whole write ends.
+    /// End offset of each complete write.
     ends: Vec<u64>,
 }
 
@@ -31,14 +31,14 @@ impl Closed {
         Self { folder, journal, ends }
     }
 
-    /// The bytes of the last whole write.
+    /// Returns the bytes of the last complete write.
     fn last_write(&self) -> Vec<u8> {
         let [.., from, to] = self.ends[..] else { unreachable!("three writes were made") };
         fs::read(&self.journal).unwrap()[usize::try_from(from).unwrap()..usize::try_from(to).unwrap()]
             .to_vec()
     }
 
-    /// Puts bytes behind the last whole write, and zeros behind those, as a journal allocated ahead has.
+    /// Appends `tail` after the last complete write, followed by zeros as in a preallocated journal.
     fn add(&self, tail: &[u8]) {
         let mut bytes = fs::read(&self.journal).unwrap();
         let end = usize::try_from(*self.ends.last().unwrap()).unwrap();
@@ -56,7 +56,8 @@ impl Closed {
         assert_eq!(
             repaired,
             [format!(
-                "cut an unfinished write, never acknowledged, from the end of journal 0.jnl: bytes {end} to {}",
+                "truncated an incomplete, unacknowledged write at the end of journal 0.jnl: bytes \
+                     {end} to {}",
                 end + bytes as u64
             )]
         );
@@ -65,11 +66,11 @@ impl Closed {
         drop(store);
         let (store, Recovered { repaired, .. }) =
             Store::open(self.folder.path(), Options::default()).unwrap();
-        assert_eq!(repaired, Vec::<String>::new(), "what was cut is not found again");
+        assert_eq!(repaired, Vec::<String>::new(), "the truncation is reported only once");
         assert_eq!(digits(&store), b"0123");
     }
 
-    /// What the engine says to this tail without us.
+    /// Opens the engine directly, without the repair.
     fn engine_alone(&self) -> Result<(), fjall::Error> {
         fjall::Database::builder(self.folder.path().join(ENGINE_FOLDER)).open().map(|_engine| ())
     }
@@ -100,26 +101,26 @@ fn ends(path: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn a_clean_stop_leaves_nothing_to_say() {
+fn clean_shutdown_needs_no_repair() {
     let closed = Closed::new();
     let (_store, recovered) = Store::open(closed.folder.path(), Options::default()).unwrap();
     assert_eq!(recovered, Recovered { topics: 1, repaired: Vec::new() });
 }
 
 #[test]
-fn a_write_that_ends_early_is_cut() {
+fn short_write_is_truncated() {
     let write = Closed::new().last_write();
     for length in [1, START_BYTES as usize, 40, write.len() / 2, write.len() - 1] {
         let closed = Closed::new();
         closed.add(&write[..length]);
-        // The end of what is cut is where zeros begin: a write may end in some of its own.
+        // The reported range ends where the zeros begin, and the write itself may end in zeros.
         let zeros = write[..length].iter().rev().take_while(|&&byte| byte == 0).count();
         closed.check_cut(length - zeros);
     }
 }
 
 #[test]
-fn a_write_with_a_page_that_never_reached_the_disk_is_cut() {
+fn write_with_a_missing_page_is_truncated() {
     let closed = Closed::new();
     let mut write = closed.last_write();
     write[4096..8192].fill(0);
@@ -128,17 +129,17 @@ fn a_write_with_a_page_that_never_reached_the_disk_is_cut() {
 }
 
 #[test]
-fn the_engine_alone_would_refuse_such_a_write() {
+fn engine_rejects_a_missing_page_without_the_repair() {
     let closed = Closed::new();
     let mut write = closed.last_write();
     write[4096..8192].fill(0);
     closed.add(&write);
     let error = closed.engine_alone().unwrap_err();
-    assert!(matches!(error, fjall::Error::JournalRecovery(_)), "{error:?}: our check is no longer needed");
+    assert!(matches!(error, fjall::Error::JournalRecovery(_)), "{error:?}: the torn-tail repair may no longer be needed");
 }
 
 #[test]
-fn one_whole_group_behind_a_broken_write_was_not_synced_either() {
+fn one_intact_write_after_a_corrupt_one_is_a_torn_tail() {
     let closed = Closed::new();
     let mut tail = closed.last_write();
     tail[5000] ^= 1;
@@ -148,7 +149,7 @@ fn one_whole_group_behind_a_broken_write_was_not_synced_either() {
 }
 
 #[test]
-fn two_whole_groups_behind_a_broken_write_are_damage_and_nothing_is_cut() {
+fn two_intact_writes_after_a_corrupt_one_are_corruption() {
     let closed = Closed::new();
     let mut tail = closed.last_write();
     tail[5000] ^= 1;
@@ -156,14 +157,14 @@ fn two_whole_groups_behind_a_broken_write_are_damage_and_nothing_is_cut() {
     tail.extend(closed.last_write());
     closed.add(&tail);
     let before = fs::read(&closed.journal).unwrap();
-    let error = Store::open(closed.folder.path(), Options::default()).err().expect("is refused").to_string();
+    let error = Store::open(closed.folder.path(), Options::default()).err().expect("opening fails").to_string();
     assert!(error.starts_with("stored data is damaged: journal "), "{error}");
-    assert!(error.ends_with("is whole: this is no torn tail"), "{error}");
+    assert!(error.ends_with("are intact, so this is not a torn tail"), "{error}");
     assert!(fs::read(&closed.journal).unwrap() == before, "the journal was changed");
 }
 
 #[test]
-fn writes_that_were_not_synced_may_be_whole_behind_a_broken_one() {
+fn intact_unsynced_writes_after_a_corrupt_one_are_a_torn_tail() {
     let closed = Closed::new();
     let options = Options { sync_appends: false, ..Options::default() };
     append(&Store::open(closed.folder.path(), options).unwrap().0, b'?');
@@ -172,15 +173,15 @@ fn writes_that_were_not_synced_may_be_whole_behind_a_broken_one() {
     tail[5000] ^= 1;
     closed.add(&tail);
     let of_before = cut_torn_tail(&closed.folder.path().join(ENGINE_FOLDER), SAYS_SYNCED - 1);
-    assert!(matches!(of_before, Err(StoreError::Damaged(_))), "there they may have been");
+    assert!(matches!(of_before, Err(StoreError::Damaged(_))), "in an older format these writes may have been synced");
     closed.check_cut(tail.len());
 }
 
 #[test]
-fn a_length_beyond_the_journal_is_no_reason_to_read_on() {
+fn value_length_beyond_the_end_of_the_journal_is_a_torn_tail() {
     let closed = Closed::new();
     let mut write = closed.last_write();
-    // The length of the first item's value, as it lies in the journal: 4 GiB.
+    // Set the stored length of the first item's value to 4 GiB.
     let at = START_BYTES as usize + 1 + 1 + 1 + 8 + 2 + 4;
     write[at..at + 4].fill(0xff);
     closed.add(&write);

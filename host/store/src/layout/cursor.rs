@@ -1,10 +1,10 @@
-//! The stored form of a cursor.
+//! On-disk encoding of a cursor.
 //!
 //! ```text
-//! layout | mark-delete | runs | partly acknowledged batches | aliased parts | rewritten up to | filter state as JSON
+//! layout | mark-delete | acknowledged ranges | partly acknowledged batches | aliased parts | rewritten up to | filter state as JSON
 //! ```
 //!
-//! Layout 0, of store formats up to 6, has no aliased parts and no rewrite position.
+//! Layout 0, used by data formats up to 6, has no aliased parts and no rewrite position.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -17,10 +17,11 @@ use crate::store::StoreError;
 const LAYOUT: u8 = 1;
 const LAYOUT_OF_FORMAT_6: u8 = 0;
 
-/// The number of acknowledged runs that are stored. Entries in further runs are delivered again after a restart.
+/// Maximum number of acknowledged ranges that are stored. Entries in further ranges are redelivered after a
+/// restart.
 const MAX_RUNS: usize = 100_000;
 
-/// The last run of a cursor that ends with a filter state. It covers no entry.
+/// Sentinel that is stored as the last range of a cursor that ends with a filter state. It covers no entry.
 const FILTERED: (Position, Position) =
     (Position { ledger: u64::MAX, entry: u64::MAX - 1 }, Position { ledger: u64::MAX, entry: u64::MAX });
 
@@ -48,7 +49,7 @@ pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
     }
     put_optional(&mut value, cursor.rewritten_up_to);
     if let Some(filtered) = &cursor.filtered {
-        serde_json::to_writer(&mut value, filtered).expect("it has no map, and a vector takes everything");
+        serde_json::to_writer(&mut value, filtered).expect("the filter state contains no map, and writing to a Vec cannot fail");
     }
     value
 }
@@ -57,7 +58,7 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
     let mut input = Input(value);
     let layout = input.u8()?;
     if ![LAYOUT, LAYOUT_OF_FORMAT_6].contains(&layout) {
-        return Err(StoreError::damaged("a cursor begins with an unknown layout"));
+        return Err(StoreError::damaged("a cursor has an unknown layout"));
     }
     let mut cursor = CursorState { mark_delete: optional(&mut input)?, ..CursorState::default() };
     for _ in 0..input.u64_le()? {
@@ -80,8 +81,8 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
     }
     cursor.filtered = match (is_filtered, input.0) {
         (false, []) => None,
-        (false, _) => return Err(StoreError::damaged("a cursor ends too late")),
-        // Format 5 stored only that there were filters.
+        (false, _) => return Err(StoreError::damaged("a cursor has trailing bytes")),
+        // Format 5 stored only the fact that the subscription had filters.
         (true, []) => Some(Filtered { has_kept_back: true, ..Filtered::default() }),
         (true, json) => Some(from_json(json)?),
     };
@@ -91,7 +92,8 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
     Ok(cursor)
 }
 
-/// Adds what format 6 did not store. That version rewrote every batch that was filtered or partly acknowledged.
+/// Fills in the fields that format 6 did not store. That version rewrote every filtered or partly
+/// acknowledged batch.
 fn migrate(cursor: &mut CursorState, json: &[u8]) -> Result<(), StoreError> {
     #[derive(Deserialize)]
     struct LastCumulative {
@@ -111,7 +113,7 @@ fn migrate(cursor: &mut CursorState, json: &[u8]) -> Result<(), StoreError> {
 
 fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, StoreError> {
     serde_json::from_slice(json)
-        .map_err(|error| StoreError::damaged(&format!("the end of a cursor cannot be read: {error}")))
+        .map_err(|error| StoreError::damaged(&format!("cannot parse the filter state of a cursor: {error}")))
 }
 
 fn put_count(value: &mut Vec<u8>, count: usize) {
@@ -150,7 +152,7 @@ mod tests {
         (0_u64..4, 0_u64..40).prop_map(|(ledger, entry)| Position { ledger, entry })
     }
 
-    /// A cursor of format 6 with these partly acknowledged batches and this filter state.
+    /// Decodes a format 6 cursor with the given partly acknowledged batches and filter state.
     fn of_format_6(partly: &[Position], filtered: Option<&str>) -> CursorState {
         let mut value = vec![LAYOUT_OF_FORMAT_6, 0];
         put_count(&mut value, usize::from(filtered.is_some()));
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn older_formats_may_have_rewritten_what_they_sent() {
+    fn older_formats_assume_sent_batches_were_rewritten() {
         let at_rest = r#"{"has_kept_back":false,"sent_up_to":{"ledger":7,"entry":5},"cumulative":null}"#;
         let at_work = r#"{"has_kept_back":false,"sent_up_to":null,"cumulative":null}"#;
         for (partly, filtered, rewritten_up_to, has_kept_back) in [
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn format_6_names_the_consumer_that_drops_what_was_kept_back() {
+    fn format_6_cumulative_consumer_is_migrated() {
         let json = r#"{"has_kept_back":true,"sent_up_to":{"ledger":7,"entry":5},"cumulative":["c",{"ledger":7,"entry":3}]}"#;
         let filtered = of_format_6(&[at(2)], Some(json)).filtered.unwrap();
         assert_eq!((filtered.deferred_up_to, filtered.reduced_up_to), (Some(at(5)), Some(at(2))));
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_with_too_many_holes_keeps_its_first() {
+    fn ranges_beyond_the_limit_are_dropped() {
         let runs = |count: u64| (0..count).map(|i| (at(3 * i), at(3 * i + 1))).collect();
         let kept =
             |done| decode_cursor(&encode_cursor(&CursorState { done, ..CursorState::default() })).unwrap();
@@ -200,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cursor_survives_encoding(
+        fn cursor_round_trips(
             (mark_delete, rewritten_up_to) in (prop::option::of(positions()), prop::option::of(positions())),
             done in prop::collection::vec((positions(), positions()), 0..20),
             partly in prop::collection::vec((positions(), any::<Vec<u32>>()), 0..20),
@@ -218,7 +220,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_cursor_or_an_error(bytes in prop::collection::vec(0_u8..3, 0..80)) {
+        fn decoding_arbitrary_bytes_round_trips_or_fails(bytes in prop::collection::vec(0_u8..3, 0..80)) {
             if let Ok(cursor) = decode_cursor(&bytes) {
                 prop_assert_eq!(decode_cursor(&encode_cursor(&cursor)).unwrap(), cursor);
             }

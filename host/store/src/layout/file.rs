@@ -1,13 +1,14 @@
-//! A ledger's file: one record for each run, one behind the other; and the marks of a file that is being written.
+//! On-disk format of a ledger file, which is a sequence of one record per run, and the marks of a file that
+//! is being written.
 //!
-//! | bytes of a record, numbers little-endian | |
+//! | Bytes | Record field (numbers are little-endian) |
 //! | --- | --- |
-//! | 1 | 1 if all before it was synced when it was written, else 0 |
-//! | 8 | the number of the run's last entry |
-//! | 4 | the length of its head |
-//! | 8 | XXH3 of its ledger's number, that of its last entry, and its head |
-//! | so many | its head, as the engine has it (`run.rs`), which ends with the [`Extent`] of its body |
-//! | the rest | its body: what producers sent |
+//! | 1 | 1 if all preceding data was synced when the record was written, otherwise 0 |
+//! | 8 | Entry ID of the run's last entry |
+//! | 4 | Length of the header |
+//! | 8 | XXH3 of the header, seeded with the XXH3 of the ledger ID and the last entry ID |
+//! | header length | The run header as stored in the engine (`run.rs`), which ends with the [`Extent`] of the body |
+//! | rest | The body: the bytes that producers sent |
 
 use std::borrow::Cow;
 
@@ -19,7 +20,7 @@ use crate::entries::Position;
 use crate::files::LedgerId;
 use crate::store::StoreError;
 
-/// Where a run's body lies in its ledger's file, and its XXH3.
+/// Location of a run's body in its ledger file, and the body's XXH3 checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Extent {
     pub(crate) position: u64,
@@ -27,7 +28,7 @@ pub(crate) struct Extent {
     checksum: u64,
 }
 
-/// A run as it is written to a file.
+/// A run, encoded for writing to a ledger file.
 pub(crate) struct Record<'a> {
     frame: Vec<u8>,
     head: Vec<u8>,
@@ -35,26 +36,26 @@ pub(crate) struct Record<'a> {
     extent: Extent,
 }
 
-/// What a record begins with.
+/// The fixed-size prefix of a record.
 pub(crate) struct Frame {
     pub(crate) follows_sync: bool,
-    /// The number of the run's last entry.
+    /// Entry ID of the run's last entry.
     pub(crate) last: u64,
     head_bytes: u32,
     checksum: u64,
 }
 
-/// How far the engine knows a file.
+/// The end of the part of a ledger file that the engine has indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Written {
-    /// Behind its last record.
+    /// File offset after the last record.
     pub(crate) position: u64,
-    /// Behind that record's last entry.
+    /// Entry ID after that record's last entry.
     pub(crate) entry: u64,
 }
 
-/// The table of marks: topic, ledger and one of the two bytes below → numbers. Each kind has a key of its own, as each is
-/// moved on by another thread.
+/// Accessors for the marks table: (topic, ledger, one of the two kind bytes below) → numbers. Each kind has
+/// its own key, because different threads advance them.
 pub(crate) struct Marks;
 
 const WRITTEN: u8 = 0;
@@ -67,22 +68,22 @@ impl Extent {
         let mut input = Input(bytes);
         let (position, length) = (input.u64_le()?, u32::from_le_bytes(input.take()?));
         let extent = Self { position, length, checksum: input.u64_le()? };
-        if input.0.is_empty() { Ok(extent) } else { Err(StoreError::damaged("a run's head ends too late")) }
+        if input.0.is_empty() { Ok(extent) } else { Err(StoreError::damaged("a run header has trailing bytes")) }
     }
 
-    /// The position behind it.
+    /// Returns the file offset after the body.
     pub(crate) fn end(&self) -> u64 {
         self.position.saturating_add(self.length.into())
     }
 
-    /// Whether these are the bytes that were written there.
+    /// Returns whether `body` matches the checksum.
     pub(crate) fn is_of(&self, body: &[u8]) -> bool {
         xxh3_64(body) == self.checksum
     }
 }
 
 impl<'a> Record<'a> {
-    /// The record at a position of its file; `head` lacks its extent.
+    /// Builds the record to be written at file offset `position`. The extent is appended to `header`.
     pub(super) fn new(
         last: Position,
         position: u64,
@@ -90,7 +91,7 @@ impl<'a> Record<'a> {
         mut head: Vec<u8>,
         body: Cow<'a, [u8]>,
     ) -> Self {
-        let short = |length| u32::try_from(length).expect("longer entries are refused");
+        let short = |length| u32::try_from(length).expect("oversized entries are rejected on append");
         let position = position + (Frame::BYTES + head.len() + Extent::BYTES) as u64;
         let extent = Extent { position, length: short(body.len()), checksum: xxh3_64(&body) };
         head.extend_from_slice(&extent.position.to_le_bytes());
@@ -102,17 +103,17 @@ impl<'a> Record<'a> {
         Self { frame, head, body, extent }
     }
 
-    /// What the engine gets of it.
+    /// Returns the header, which is also stored in the engine.
     pub(crate) fn head(&self) -> &[u8] {
         &self.head
     }
 
-    /// What the file gets, in order.
+    /// Returns the parts to write to the file, in order.
     pub(crate) fn parts(&self) -> [&[u8]; 3] {
         [&self.frame, &self.head, &self.body]
     }
 
-    /// The position behind it.
+    /// Returns the file offset after the record.
     pub(crate) fn end(&self) -> u64 {
         self.extent.end()
     }
@@ -121,7 +122,7 @@ impl<'a> Record<'a> {
 impl Frame {
     pub(crate) const BYTES: usize = 1 + 8 + 4 + 8;
 
-    /// `None` if no record begins so.
+    /// Returns `None` if `bytes` cannot be the start of a record.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let [follows_sync @ 0..=1, rest @ ..] = bytes else { return None };
         let (last, rest) = rest.split_first_chunk()?;
@@ -139,7 +140,8 @@ impl Frame {
         self.head_bytes as usize
     }
 
-    /// Whether it was written with this head, and to this ledger: after a crash a file may show what another one held.
+    /// Returns whether the frame was written with this header and to this ledger. After a crash, a file can
+    /// contain stale blocks of another file.
     pub(crate) fn is_of(&self, ledger: u64, head: &[u8]) -> bool {
         checksum(Position { ledger, entry: self.last }, head) == self.checksum
     }
@@ -150,7 +152,7 @@ fn checksum(last: Position, head: &[u8]) -> u64 {
 }
 
 impl Marks {
-    /// The ledgers that have a mark.
+    /// Lists the ledgers that have a mark.
     pub(crate) fn ledgers(table: &Keyspace) -> Result<Vec<LedgerId>, StoreError> {
         let id = |guard: fjall::Guard| {
             let key = guard.key()?;
@@ -161,14 +163,14 @@ impl Marks {
         Ok(ledgers)
     }
 
-    /// `None` if the ledger has no file that is being written.
+    /// Returns `None` if the ledger has no file that is being written.
     pub(crate) fn written(table: &Keyspace, id: LedgerId) -> Result<Option<Written>, StoreError> {
         let Some(value) = table.get(key(id, WRITTEN))? else { return Ok(None) };
         let mut input = Input(&value);
         Ok(Some(Written { position: input.u64_le()?, entry: input.u64_le()? }))
     }
 
-    /// The entry before which its file is synced; `None` if each write to it is.
+    /// Returns the entry ID before which the file is synced, or `None` if every write to it is synced.
     pub(crate) fn synced(table: &Keyspace, id: LedgerId) -> Result<Option<u64>, StoreError> {
         table.get(key(id, SYNCED))?.map(|value| Input(&value).u64_le()).transpose()
     }

@@ -1,4 +1,5 @@
-//! The row of a ledger: topic and ledger → when, what before it, what in it.
+//! On-disk encoding of a ledger row: (topic, ledger) → timestamps, the topic's counts before the ledger, and
+//! the ledger's own counts.
 
 use super::Input;
 use crate::entries::{Counts, TopicId};
@@ -6,15 +7,16 @@ use crate::store::StoreError;
 
 const ROW_LAYOUT: u8 = 0;
 
-/// What a ledger's row holds. Numbers are little-endian, behind one byte for the layout: begun and closed
-/// (milliseconds since 1970; 0 while open), then entries, messages and bytes before it, then in it.
+/// A ledger row. It is encoded as one layout byte followed by little-endian numbers: creation time and close
+/// time (milliseconds since the Unix epoch; 0 while open), then the entries, messages and bytes before the
+/// ledger, then those in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) created_at: u64,
     pub(crate) closed_at: Option<u64>,
-    /// What the topic took before it since it was made, whatever has been deleted since.
+    /// The topic's cumulative counts before this ledger, including deleted data.
     pub(crate) before: Counts,
-    /// What it holds; nothing while it is open.
+    /// The ledger's own counts. They are zero while it is open.
     pub(crate) holds: Counts,
 }
 
@@ -23,13 +25,13 @@ impl Row {
         Self { created_at, before, ..Self::default() }
     }
 
-    /// The row once the ledger is closed, the topic having taken `through` by then.
+    /// Returns the row of the closed ledger, given the topic's cumulative counts `through` its last entry.
     pub(crate) fn closed(self, closed_at: u64, through: Counts) -> Self {
-        // 0 says open.
+        // 0 means open.
         Self { closed_at: Some(closed_at.max(1)), holds: through.since(self.before), ..self }
     }
 
-    /// What the topic had taken when it was closed.
+    /// Returns the topic's cumulative counts at the time the ledger was closed.
     pub(crate) fn through(&self) -> Counts {
         self.before.plus(self.holds)
     }
@@ -56,7 +58,7 @@ impl Row {
         let mut input = Input(value);
         match input.u8()? {
             ROW_LAYOUT => {}
-            _ => return Err(StoreError::damaged("a ledger's row begins with an unknown layout")),
+            _ => return Err(StoreError::damaged("a ledger row has an unknown layout")),
         }
         let created_at = input.u64_le()?;
         let closed_at = Some(input.u64_le()?).filter(|at| *at != 0);
@@ -64,11 +66,11 @@ impl Row {
             Ok(Counts { entries: input.u64_le()?, messages: input.u64_le()?, bytes: input.u64_le()? })
         };
         let row = Self { created_at, closed_at, before: counts()?, holds: counts()? };
-        if input.0.is_empty() { Ok(row) } else { Err(StoreError::damaged("a ledger's row ends too late")) }
+        if input.0.is_empty() { Ok(row) } else { Err(StoreError::damaged("a ledger row has trailing bytes")) }
     }
 }
 
-/// Topic and ledger: eight bytes each.
+/// Encodes a ledger key: topic and ledger, eight bytes each.
 pub(crate) fn ledger_key(topic: TopicId, ledger: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&topic.0.to_be_bytes());
@@ -98,7 +100,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_row_survives_encoding(
+        fn ledger_row_round_trips(
             created_at in any::<u64>(), closed_at in proptest::option::of(1..u64::MAX),
             before in counts(), holds in counts(),
         ) {
@@ -107,7 +109,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_row_or_an_error(bytes in proptest::collection::vec(0_u8..3, 0..80)) {
+        fn decoding_arbitrary_bytes_round_trips_or_fails(bytes in proptest::collection::vec(0_u8..3, 0..80)) {
             if let Ok(row) = Row::decode(&bytes) {
                 prop_assert_eq!(row.encode(), bytes);
             }

@@ -1,4 +1,4 @@
-//! Rows of offloaded ledgers: topic and ledger → which object is its, and what is left on local disk.
+//! On-disk encoding of offload rows: (topic, ledger) → the ledger's object and the state of its local copy.
 
 use super::{Input, ledger_key};
 use crate::offload::{Local, ObjectId};
@@ -6,8 +6,9 @@ use crate::store::StoreError;
 
 const ROW_LAYOUT: u8 = 0;
 
-/// What is noted of an offloaded ledger. Numbers are little-endian, behind one byte for the layout: which try its
-/// object is of, the object's bytes, when it was noted (milliseconds since 1970); then a byte for [`Local`].
+/// Row of an offloaded ledger. It is encoded as one layout byte, then three little-endian numbers (the
+/// offload attempt that produced the object, the object's size in bytes, and the time it was recorded in
+/// milliseconds since the Unix epoch), then one byte for [`Local`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRow {
     pub(crate) attempt: u64,
@@ -31,7 +32,7 @@ impl ObjectRow {
     }
 
     pub(crate) fn decode(value: &[u8]) -> Result<Self, StoreError> {
-        let damaged = || StoreError::damaged("the row of an offloaded ledger is of an unknown layout");
+        let damaged = || StoreError::damaged("the row of an offloaded ledger has an unknown layout");
         let mut input = Input(value);
         if input.u8()? != ROW_LAYOUT {
             return Err(damaged());
@@ -51,7 +52,7 @@ impl ObjectRow {
     }
 }
 
-/// An object's name as a key: topic, ledger, attempt, eight bytes each.
+/// Encodes an object ID as a key: topic, ledger and attempt, eight bytes each.
 pub(crate) fn object_key(object: ObjectId) -> [u8; 24] {
     let mut key = [0; 24];
     key[..16].copy_from_slice(&ledger_key(object.topic, object.ledger));
@@ -74,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_row_survives_encoding(attempt in any::<u64>(), object_bytes in any::<u64>(), offloaded_at in any::<u64>()) {
+        fn object_row_round_trips(attempt in any::<u64>(), object_bytes in any::<u64>(), offloaded_at in any::<u64>()) {
             for local in [Local::Kept, Local::Going, Local::Gone] {
                 let row = ObjectRow { attempt, object_bytes, offloaded_at, local };
                 prop_assert_eq!(ObjectRow::decode(&row.encode()).unwrap(), row);
@@ -82,14 +83,14 @@ mod tests {
         }
 
         #[test]
-        fn an_object_survives_its_names(topic in any::<u64>(), ledger in any::<u64>(), attempt in any::<u64>()) {
+        fn object_id_round_trips_as_key_and_as_string(topic in any::<u64>(), ledger in any::<u64>(), attempt in any::<u64>()) {
             let object = ObjectId { topic: TopicId(topic), ledger, attempt };
             prop_assert_eq!(decode_object_key(&object_key(object)).unwrap(), object);
             prop_assert_eq!(object.to_string().parse(), Ok(object));
         }
 
         #[test]
-        fn any_bytes_are_a_row_or_an_error(bytes in proptest::collection::vec(0_u8..3, 0..40)) {
+        fn decoding_arbitrary_bytes_round_trips_or_fails(bytes in proptest::collection::vec(0_u8..3, 0..40)) {
             if let Ok(row) = ObjectRow::decode(&bytes) {
                 prop_assert_eq!(row.encode(), bytes);
             }

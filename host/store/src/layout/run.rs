@@ -1,17 +1,18 @@
-//! What lies under one key of the table of entries: a run of entries that follow each other in a ledger and were written
-//! together, or one alone.
+//! On-disk encoding of a run, the value type of the entries table. A run is a single entry, or consecutive
+//! entries of one ledger that were written together.
 //!
-//! The key is the position of the last of them, so the first key at or behind a position is that of the run it is in.
-//! Passing from key to key was a third of the work of a scan over small messages: a run costs it once. Who sends one by one
-//! and waits for each gets runs of one.
+//! The key is the position of the last entry, so the first key at or after a position belongs to the run that
+//! contains it. With one key per entry, stepping between keys is a third of the cost of scanning small
+//! messages; a run pays that cost once. A producer that waits for each acknowledgement gets runs of one
+//! entry.
 //!
-//! | bytes, numbers little-endian | |
+//! | Bytes | Field (numbers are little-endian) |
 //! | --- | --- |
-//! | 1 | layout: 0 for one entry, 1 for a run, 2 for a run whose body lies in its ledger's file |
-//! | 4 | the entry's messages; of a run, how many entries it has |
-//! | 24 | entries, messages and bytes that the topic took before it |
-//! | 8 for each entry of a run | the run's messages, and its bytes, up to and with this entry |
-//! | the rest | its body, which is what producers sent; or where that lies (`file.rs`) |
+//! | 1 | Layout: 0 for a single entry, 1 for a run, 2 for a run whose body is in the ledger file |
+//! | 4 | Layout 0: the entry's message count. Otherwise: the run's entry count |
+//! | 24 | The topic's cumulative entries, messages and bytes before the run |
+//! | 8 per entry (not in layout 0) | Index: the run's messages and bytes up to and including this entry |
+//! | rest | The body (the bytes that producers sent) or, in layout 2, its location (`file.rs`) |
 
 use std::borrow::Cow;
 use std::iter;
@@ -24,32 +25,32 @@ use super::{Extent, Input, Record, decode_entry_key};
 use crate::entries::{Counts, Position, StoredEntry};
 use crate::store::StoreError;
 
-/// What stands before what producers sent, but for a run's index.
+/// Size of the fixed fields that precede the index and the body.
 pub(crate) const HEADER_BYTES: usize = 1 + 4 + 3 * 8;
 
-/// A run ends before it is longer: whoever reads one entry of it reads a block of the engine's anyway, which is four times
-/// as large. An entry alone may have any length.
+/// Maximum size of a run. Reading one entry loads an engine block anyway, and a block is four times as large.
+/// A single entry can have any size.
 pub(crate) const RUN_BYTES: usize = 16 * 1024;
-/// The same in a file, where a run is what is read and checked at a time.
+/// Maximum size of a run in a ledger file, where a run is the unit of reading and checksumming.
 pub(crate) const FILED_RUN_BYTES: usize = 64 * 1024;
 
-/// What a run's index has for each entry.
+/// Size of one entry's slot in the run index.
 const INDEX_BYTES: usize = 4 + 4;
 
 const ENTRY_LAYOUT: u8 = 0;
 const RUN_LAYOUT: u8 = 1;
 const FILED_LAYOUT: u8 = 2;
 
-/// A run that is to be stored.
+/// A run that has not been stored yet.
 pub(crate) struct NewRun<'a> {
-    /// What the topic took before it.
+    /// The topic's cumulative counts before the run.
     before: Counts,
     holds: Counts,
     entries: &'a [(u32, &'a [u8])],
 }
 
 impl<'a> NewRun<'a> {
-    /// Entries, each with its number of messages, as runs of at most so many bytes, index included.
+    /// Splits (message count, payload) pairs into runs of at most `max_bytes` bytes, including the index.
     pub(crate) fn split(
         mut before: Counts,
         mut rest: &'a [(u32, &'a [u8])],
@@ -75,14 +76,15 @@ impl<'a> NewRun<'a> {
         self.holds
     }
 
-    /// All of it, for the engine.
+    /// Encodes the run with an inline body, for the engine.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut value = self.head(if self.entries.len() == 1 { ENTRY_LAYOUT } else { RUN_LAYOUT });
         self.add_body(&mut value);
         value
     }
 
-    /// It at a position of its ledger's file; `last` is where its last entry lies.
+    /// Encodes the run as a record at offset `position` of its ledger file. `last` is the position of its
+    /// last entry.
     pub(crate) fn record(&self, last: Position, position: u64, follows_sync: bool) -> Record<'a> {
         let mut body = Cow::default();
         match self.entries {
@@ -99,14 +101,14 @@ impl<'a> NewRun<'a> {
         };
         let mut head = Vec::with_capacity(HEADER_BYTES + indexed.len() * INDEX_BYTES);
         head.push(layout);
-        head.extend_from_slice(&u32::try_from(number).expect("a run is short").to_le_bytes());
+        head.extend_from_slice(&u32::try_from(number).expect("the size of a run is bounded").to_le_bytes());
         head.extend_from_slice(&self.before.entries.to_le_bytes());
         head.extend_from_slice(&self.before.messages.to_le_bytes());
         head.extend_from_slice(&self.before.bytes.to_le_bytes());
         let (mut through, mut end) = (0_u32, 0_u32);
         for (messages, bytes) in indexed {
             through += messages;
-            end += u32::try_from(bytes.len()).expect("a run is short");
+            end += u32::try_from(bytes.len()).expect("the size of a run is bounded");
             head.extend_from_slice(&through.to_le_bytes());
             head.extend_from_slice(&end.to_le_bytes());
         }
@@ -119,29 +121,29 @@ impl<'a> NewRun<'a> {
     }
 }
 
-/// A run as it was stored.
+/// A stored run.
 pub(crate) struct Run {
-    /// Where its last entry lies.
+    /// Position of the last entry.
     last: Position,
-    /// What the topic took before it since it was made, whatever has been deleted since.
+    /// The topic's cumulative counts before the run, including deleted data.
     before: Counts,
-    /// How many entries it has.
+    /// Number of entries.
     length: u32,
-    /// The messages of an entry alone, which has no index.
+    /// Message count of a single entry, which has no index.
     messages: u32,
     index: Bytes,
     body: Body,
 }
 
-/// What producers sent of a run's entries, one behind the other.
+/// The concatenated payloads of a run's entries.
 pub(crate) enum Body {
-    /// The engine has it.
+    /// Stored in the engine.
     Here(Bytes),
-    /// It lies in the ledger's file.
+    /// Stored in the ledger file.
     Filed(Extent),
 }
 
-/// An entry of a run, where it lies.
+/// An entry that borrows from the body of its run.
 pub(crate) struct Entry<'a> {
     pub(crate) position: Position,
     messages: u32,
@@ -149,33 +151,34 @@ pub(crate) struct Entry<'a> {
     range: Range<usize>,
 }
 
-/// Those entries of a run that are still to come, in order; an error where its index is damaged, and nothing behind it.
+/// Iterator over the remaining entries of a run. If the index is corrupt, it yields one error and ends.
 pub(crate) struct Entries<'a> {
     run: &'a Run,
     body: &'a Bytes,
-    /// How many of its entries came before.
+    /// Number of entries already consumed.
     number: u32,
-    /// The messages and the bytes of those.
+    /// Messages and bytes in the consumed entries.
     before: (u32, usize),
 }
 
-/// Entries that were passed over.
+/// Summary of skipped entries.
 pub(crate) struct Passed {
-    /// How many.
+    /// Number of entries.
     pub(crate) number: usize,
-    /// The bytes of all of them.
+    /// Their total size in bytes.
     pub(crate) bytes: usize,
-    /// Where the last one lies.
+    /// Position of the last one.
     pub(crate) position: Position,
 }
 
 impl Entry<'_> {
-    /// The producer's.
+    /// Returns the payload.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.run[self.range.clone()]
     }
 
-    /// It, as [`EntryLog::lend`](crate::EntryLog::lend) gives it.
+    /// Converts the entry without copying, as returned by
+    /// [`EntryLog::read_shared`](crate::EntryLog::read_shared).
     pub(crate) fn lend(self) -> StoredEntry {
         let Self { position, messages, run, range } = self;
         StoredEntry { position, messages, bytes: run.slice(range) }
@@ -193,7 +196,7 @@ impl Body {
 
 impl Run {
     /// # Errors
-    /// When it is not what a [`NewRun`] made.
+    /// Fails if the value was not encoded by a [`NewRun`].
     pub(crate) fn decode(key: &[u8], value: UserValue) -> Result<Self, StoreError> {
         let last = decode_entry_key(key)?;
         let value = Bytes::from(value);
@@ -214,11 +217,12 @@ impl Run {
                     && run.through(number)?.1 == run.body.len();
                 if is_whole { Ok(run) } else { Err(damaged()) }
             }
-            _ => Err(StoreError::damaged("an entry begins with an unknown layout")),
+            _ => Err(StoreError::damaged("an entry has an unknown layout")),
         }
     }
 
-    /// Whether these bytes begin as the head of a run in a file, and are as long as they say.
+    /// Returns whether `header` has the layout byte of a run in a ledger file and the length that its entry
+    /// count implies.
     pub(crate) fn may_be_filed(head: &[u8]) -> bool {
         let [FILED_LAYOUT, a, b, c, d, ..] = *head else { return false };
         head.len() == HEADER_BYTES + u32::from_le_bytes([a, b, c, d]) as usize * INDEX_BYTES + Extent::BYTES
@@ -228,37 +232,38 @@ impl Run {
         &self.body
     }
 
-    /// Where its first entry lies.
+    /// Returns the position of the first entry.
     pub(crate) fn first(&self) -> Position {
         Position { entry: self.last.entry - u64::from(self.length - 1), ..self.last }
     }
 
-    /// What the topic had taken before one of its entries; before its first for a position that comes earlier.
+    /// Returns the topic's cumulative counts before the entry at `at`. An earlier position gives the counts
+    /// before the run.
     ///
     /// # Errors
-    /// When its index is damaged.
+    /// Fails if the index is corrupt.
     pub(crate) fn before(&self, at: Position) -> Result<Counts, StoreError> {
         self.taken(self.number_of(at))
     }
 
-    /// What the topic had taken with its last entry.
+    /// Returns the topic's cumulative counts including the run's last entry.
     ///
     /// # Errors
-    /// When its index is damaged.
+    /// Fails if the index is corrupt.
     pub(crate) fn after(&self) -> Result<Counts, StoreError> {
         self.taken(self.length)
     }
 
-    /// Its entries from a position on, given the bytes of its body.
+    /// Iterates over the entries starting at `from`, given the run's body.
     ///
     /// # Errors
-    /// When its index is damaged.
+    /// Fails if the index is corrupt.
     pub(crate) fn entries<'a>(&'a self, body: &'a Bytes, from: Position) -> Result<Entries<'a>, StoreError> {
         let number = self.number_of(from);
         Ok(Entries { run: self, body, number, before: self.through(number)? })
     }
 
-    /// How many of its entries lie before a position.
+    /// Returns the number of the run's entries that precede `at`.
     fn number_of(&self, at: Position) -> u32 {
         let first = self.first();
         let before = if at.ledger == first.ledger { at.entry.saturating_sub(first.entry) } else { 0 };
@@ -271,7 +276,7 @@ impl Run {
         self.before.checked_plus(taken).ok_or_else(damaged)
     }
 
-    /// The messages and the bytes of so many of its first entries.
+    /// Returns the messages and bytes in the first `count` entries.
     fn through(&self, number: u32) -> Result<(u32, usize), StoreError> {
         let Some(before) = (number as usize).checked_sub(1) else { return Ok((0, 0)) };
         if self.index.is_empty() {
@@ -283,12 +288,13 @@ impl Run {
 }
 
 impl<'a> Entries<'a> {
-    /// What producers sent, one entry's behind that of the other.
+    /// Returns the concatenated payloads of the remaining entries.
     pub(crate) fn bytes(&self) -> &'a [u8] {
         self.body.get(self.before.1..).unwrap_or_default()
     }
 
-    /// Passes over those that lie before a place in these bytes, `most` at most, and ends where the index is damaged.
+    /// Skips up to `max_entries` entries that end at or before offset `end` of [`bytes`](Self::bytes). Stops
+    /// early if the index is corrupt.
     pub(crate) fn pass_over(&mut self, end: usize, most: usize) -> Option<Passed> {
         let (first, start) = (self.number, self.before.1);
         while self.number < self.run.length
@@ -335,7 +341,7 @@ impl<'a> Iterator for Entries<'a> {
 }
 
 fn damaged() -> StoreError {
-    StoreError::damaged("a run of entries is not what its index says")
+    StoreError::damaged("a run of entries does not match its index")
 }
 
 #[cfg(test)]
@@ -354,7 +360,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_run_gives_back_what_it_took(
+        fn run_round_trips(
             sizes in proptest::collection::vec((0_u32..9, 0_usize..40), 1..30),
             first in 0_u64..5,
             from in 0_u64..40,
@@ -402,7 +408,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_run_or_an_error(
+        fn decoding_arbitrary_bytes_does_not_panic(
             layout in 0_u8..4, length in 0_u8..4, before in prop::sample::select(vec![0, u8::MAX]),
             rest in proptest::collection::vec(0_u8..6, 0..80), last in 0_u64..4,
         ) {
@@ -418,13 +424,13 @@ mod tests {
     }
 
     #[test]
-    fn a_run_ends_before_it_is_long_and_an_entry_alone_may_be() {
+    fn runs_are_split_at_the_size_limit_but_single_entries_are_not() {
         let (long, short) = (vec![0; RUN_BYTES + 1], vec![0; RUN_BYTES / 2]);
         let lengths = |entries: &[(u32, &[u8])]| -> Vec<u64> {
             NewRun::split(BEFORE, entries, RUN_BYTES).map(|run| run.holds().entries).collect()
         };
         assert_eq!(lengths(&[(1, &long), (1, &[])]), [1, 1]);
-        assert_eq!(lengths(&[(u32::MAX, &short), (1, &[])]), [1, 1], "its messages could not be counted");
+        assert_eq!(lengths(&[(u32::MAX, &short), (1, &[])]), [1, 1], "the message count would overflow");
         assert_eq!(lengths(&[(1, &short), (1, &short), (1, &[])]), [1, 2]);
     }
 }

@@ -1,5 +1,5 @@
-//! The store against a plain list: random appends, rolls, offloads, failures of the object store, deletions and
-//! restarts.
+//! Model test that compares the store with an in-memory map under random appends, rollovers, offloads, object
+//! store failures, deletions and restarts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,18 +18,18 @@ use crate::offload::{ReadFirst, Swept};
 enum Step {
     Append(Vec<usize>),
     Roll(Roll),
-    /// Delete so many of the ledgers, in front.
+    /// Deletes this many of the oldest ledgers.
     Trim(usize),
-    /// The same, interrupted.
+    /// Like `Trim`, but interrupted.
     BeginTrim(usize),
     Restart,
     Pass(u64),
-    /// Offload one of the ledgers, to a store of which this is wrong meanwhile.
+    /// Offloads a ledger while the object store has the given fault.
     Offload(usize, Trouble),
-    /// Drop what disk has of one of them, giving it up when that is asked for the so manieth time.
+    /// Drops a ledger's local copy, cancelling after the given number of cancellation checks.
     DropLocal(usize, usize),
     ReadFirst(ReadFirst),
-    /// Delete objects that nothing needs.
+    /// Deletes objects that are no longer needed.
     Clean,
 }
 
@@ -38,7 +38,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         8 => proptest::collection::vec(0_usize..30, 1..9).prop_map(Step::Append),
         1 => Just(Step::Roll(Roll::Now)),
         1 => Just(Step::Roll(Roll::IfDue)),
-        // Most of these go into files.
+        // Most entries of this size go into ledger files.
         4 => proptest::collection::vec(10_000_usize..80_000, 1..4).prop_map(Step::Append),
         2 => (0_usize..4).prop_map(Step::Trim),
         1 => (0_usize..4).prop_map(Step::BeginTrim),
@@ -55,7 +55,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..40)
 }
 
-/// What has been acknowledged and not deleted.
+/// The entries that are acknowledged and not deleted.
 type Model = BTreeMap<Position, usize>;
 
 fn compare(rig: &Rig, model: &Model) {
@@ -95,7 +95,7 @@ fn compare(rig: &Rig, model: &Model) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
     #[test]
-    fn a_list_would_have_done_the_same(steps in steps(), max_entries in 1_u64..5) {
+    fn store_matches_the_model(steps in steps(), max_entries in 1_u64..5) {
         let rolling = Rolling {
             max_bytes: 40,
             max_age: Duration::from_millis(200),
@@ -150,12 +150,12 @@ proptest! {
                 }
                 Step::ReadFirst(first) => rig.store().offload().read_first(A, first),
                 Step::Clean => {
-                    // What a deletion left is the deletion's.
+                    // Finish any interrupted trim first, because it owns the objects of its ledgers.
                     rig.log().trim(A, 0, &|| true).unwrap();
                     rig.store().offload().clean(&|| true).unwrap();
                     let offloaded = rig.log().ledgers(A).unwrap();
                     let offloaded = offloaded.iter().filter(|one| one.offloaded.is_some()).count();
-                    prop_assert_eq!(objects.names().len(), offloaded, "no more objects than ledgers");
+                    prop_assert_eq!(objects.names().len(), offloaded, "one object per offloaded ledger");
                     let swept = rig.store().offload().sweep(&|| true).unwrap();
                     prop_assert_eq!(swept, Swept { objects: offloaded as u64, ..Swept::default() });
                 }

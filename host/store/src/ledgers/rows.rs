@@ -1,7 +1,7 @@
-//! Rows of ledgers as they are on disk, and those that are missing.
+//! Ledger rows: reading stored rows and reconstructing missing ones.
 //!
-//! A row can be missing where a weir that knew no rows wrote the entries. Such ledgers are found by stepping
-//! from one to the next among the entries: two reads a ledger, once.
+//! A row is missing if the entries were written by a weir version without ledger rows. Such ledgers are found
+//! by seeking from one ledger to the next in the entries table, which costs two reads per ledger, once.
 
 use fjall::{OwnedWriteBatch, Readable, Snapshot};
 
@@ -12,7 +12,7 @@ use crate::ledgers::LedgerInfo;
 use crate::offload;
 use crate::store::StoreError;
 
-/// A topic's ledgers and entries at one moment.
+/// A snapshot of a topic's ledgers and entries.
 pub(crate) struct View<'a> {
     engine: &'a Engine,
     at: Snapshot,
@@ -24,7 +24,6 @@ impl<'a> View<'a> {
         Self { engine, at: engine.snapshot(), topic }
     }
 
-    /// The last row.
     fn last_row(&self) -> Result<Option<(u64, Row)>, StoreError> {
         let prefix = layout::topic_key(self.topic);
         let Some(last) = self.at.prefix(&self.engine.ledgers, prefix).next_back() else { return Ok(None) };
@@ -32,14 +31,14 @@ impl<'a> View<'a> {
         Ok(Some((layout::decode_ledger_key(&key)?, Row::decode(&value)?)))
     }
 
-    /// The last ledger that has an entry.
+    /// Returns the last ledger that has an entry.
     fn last_filled(&self) -> Result<Option<u64>, StoreError> {
         let prefix = layout::topic_key(self.topic);
         let Some(last) = self.at.prefix(&self.engine.entries, prefix).next_back() else { return Ok(None) };
         Ok(Some(layout::decode_entry_key(&last.key()?)?.ledger))
     }
 
-    /// The first ledger from `from` on that has an entry, and what the topic took before it.
+    /// Returns the first non-empty ledger at or after `from`, and the topic's cumulative counts before it.
     fn first_filled(&self, from: u64) -> Result<Option<(u64, Counts)>, StoreError> {
         let range = layout::entry_key(self.topic, Position { ledger: from, entry: 0 })
             ..=layout::entry_key(self.topic, Position { ledger: u64::MAX, entry: u64::MAX });
@@ -49,7 +48,8 @@ impl<'a> View<'a> {
         Ok(Some((run.first().ledger, run.before(run.first())?)))
     }
 
-    /// What the topic had taken with the last entry of this ledger; `None` if it has none.
+    /// Returns the topic's cumulative counts including this ledger's last entry, or `None` if the ledger is
+    /// empty.
     fn through(&self, ledger: u64) -> Result<Option<Counts>, StoreError> {
         let prefix = layout::ledger_key(self.topic, ledger);
         let Some(last) = self.at.prefix(&self.engine.entries, prefix).next_back() else { return Ok(None) };
@@ -57,17 +57,17 @@ impl<'a> View<'a> {
         Ok(Some(Run::decode(&key, value)?.after()?))
     }
 
-    /// Whether there are ledgers without a row.
+    /// Returns whether any ledger has no row.
     pub(crate) fn is_missing_rows(&self) -> Result<bool, StoreError> {
         Ok(self.last_filled()? > self.last_row()?.map(|(ledger, _)| ledger))
     }
 
-    /// The number of the ledger that is open, or was last.
+    /// Returns the ID of the open ledger, or of the most recent one.
     pub(crate) fn current(&self) -> Result<Option<u64>, StoreError> {
         Ok(self.last_filled()?.max(self.last_row()?.map(|(ledger, _)| ledger)))
     }
 
-    /// The last row and those that are missing behind it, in order. All but the last are closed.
+    /// Returns the last stored row and the missing rows after it, in order. All but the last are closed.
     fn tail(&self, now: u64) -> Result<Vec<(u64, Row)>, StoreError> {
         let mut tail: Vec<(u64, Row)> = self.last_row()?.into_iter().collect();
         loop {
@@ -88,7 +88,7 @@ impl<'a> View<'a> {
         Ok(tail)
     }
 
-    /// Writes the rows that are missing. The last ledger stays open.
+    /// Writes the missing rows. The last ledger stays open.
     pub(crate) fn adopt(&self, batch: &mut OwnedWriteBatch, now: u64) -> Result<(), StoreError> {
         for (ledger, row) in self.tail(now)? {
             put(self.engine, batch, self.topic, ledger, &row);
@@ -96,8 +96,8 @@ impl<'a> View<'a> {
         Ok(())
     }
 
-    /// Closes what is open, and gives back what the topic has taken so far. A ledger without an entry is
-    /// forgotten.
+    /// Closes the open ledger and returns the topic's cumulative counts. The row of an empty ledger is
+    /// removed.
     pub(crate) fn close(&self, batch: &mut OwnedWriteBatch, now: u64) -> Result<Counts, StoreError> {
         let mut tail = self.tail(now)?;
         let mut taken = Counts::default();
@@ -122,15 +122,15 @@ impl<'a> View<'a> {
         Ok(taken)
     }
 
-    /// Whether the last ledger has an entry, and since when it is open; `None` without a ledger. The rows must
-    /// be there.
+    /// Returns the counts and creation time of the last ledger, or `None` if there is no ledger. No rows may
+    /// be missing.
     pub(crate) fn open(&self) -> Result<Option<(Counts, u64)>, StoreError> {
         let Some((ledger, row)) = self.last_row()? else { return Ok(None) };
         let through = self.through(ledger)?.unwrap_or(row.before);
         Ok(Some((through.since(row.before), row.created_at)))
     }
 
-    /// The rows from `floor` on, oldest first.
+    /// Iterates over the rows from `floor` onwards, oldest first.
     fn rows(&self, floor: u64) -> impl Iterator<Item = Result<(u64, Row), StoreError>> {
         let range = layout::ledger_key(self.topic, floor)..=layout::ledger_key(self.topic, u64::MAX);
         self.at.range(&self.engine.ledgers, range).map(|guard| {
@@ -139,19 +139,20 @@ impl<'a> View<'a> {
         })
     }
 
-    /// The ledgers from `floor` on, oldest first, and how many entries came before each. The rows must be there.
+    /// Lists the ledgers from `floor` onwards, oldest first, each with the number of entries before it. No
+    /// rows may be missing.
     pub(crate) fn taken_before(&self, floor: u64) -> Result<Vec<(u64, u64)>, StoreError> {
         self.rows(floor).map(|row| row.map(|(ledger, row)| (ledger, row.before.entries))).collect()
     }
 
-    /// The ledgers from `floor` on, oldest first. The rows must be there.
+    /// Lists the ledgers from `floor` onwards, oldest first. No rows may be missing.
     pub(crate) fn list(&self, floor: u64) -> Result<Vec<LedgerInfo>, StoreError> {
         let mut offloaded = offload::rows::from(self.engine, &self.at, self.topic, floor).peekable();
         let mut ledgers = Vec::new();
         for row in self.rows(floor) {
             let (ledger, row) = row?;
             let Row { created_at, closed_at, .. } = row;
-            // Both are in the order of the ledgers' numbers.
+            // Both iterators are ordered by ledger ID.
             let mut object = None;
             while let Some(found) =
                 offloaded.next_if(|found| found.as_ref().map_or(true, |(at, _)| *at <= ledger))
@@ -162,7 +163,7 @@ impl<'a> View<'a> {
             ledgers.push(LedgerInfo { ledger, created_at, closed_at, holds: row.holds, offloaded: object });
             if closed_at.is_none() {
                 let through = self.through(ledger)?.unwrap_or(row.before);
-                ledgers.last_mut().expect("it was just put there").holds = through.since(row.before);
+                ledgers.last_mut().expect("a ledger was just pushed").holds = through.since(row.before);
             }
         }
         Ok(ledgers)

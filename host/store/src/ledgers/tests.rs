@@ -1,4 +1,5 @@
-//! Ledgers as callers see them: rolling, listing, deleting, and folders from before there were rows.
+//! Ledger tests through the public API: rollover, listing, trimming, and data directories that predate ledger
+//! rows.
 
 use std::fs;
 use std::sync::Arc;
@@ -22,14 +23,14 @@ pub(crate) const A: TopicId = TopicId(1);
 const B: TopicId = TopicId(2);
 const MINUTE: u64 = 60_000;
 
-/// A store whose clock a test moves.
+/// A store with a manually advanced clock.
 pub(crate) struct Rig {
     pub(crate) folder: TempDir,
     pub(crate) now: Arc<AtomicU64>,
     store: Option<Store>,
     max_entries: u64,
     pub(crate) rolling: Rolling,
-    /// Where ledgers are offloaded to.
+    /// The object store to which ledgers are offloaded.
     objects: Option<Arc<Troubled>>,
 }
 
@@ -84,14 +85,14 @@ impl Rig {
         let (sender, answers) = unbounded();
         let done = Box::new(move |answer| sender.send(answer).unwrap());
         self.log().append(topic, Bytes::copy_from_slice(bytes), 2, done);
-        answers.recv_timeout(TIMEOUT).expect("every append is answered")
+        answers.recv_timeout(TIMEOUT).expect("every append completes")
     }
 
     pub(crate) fn append(&self, bytes: &[u8]) -> Position {
         self.try_append(A, bytes).unwrap()
     }
 
-    /// Appends entries of these sizes without waiting in between, so that those behind the first make a run.
+    /// Appends entries of the given sizes without waiting, so that those after the first form a run.
     pub(crate) fn append_run(&self, sizes: &[usize]) -> Vec<Position> {
         let (sender, answers) = unbounded();
         for size in sizes {
@@ -99,10 +100,10 @@ impl Rig {
             let done = Box::new(move |answer| sender.send(answer).unwrap());
             self.log().append(A, vec![7; *size].into(), 2, done);
         }
-        sizes.iter().map(|_| answers.recv_timeout(TIMEOUT).expect("all are answered").unwrap()).collect()
+        sizes.iter().map(|_| answers.recv_timeout(TIMEOUT).expect("every append completes").unwrap()).collect()
     }
 
-    /// Tries until the store takes writes again.
+    /// Retries the append until the store accepts writes again.
     fn append_in_the_end(&self, bytes: &[u8]) {
         let deadline = std::time::Instant::now() + TIMEOUT;
         while let Err(error) = self.try_append(A, bytes) {
@@ -116,7 +117,7 @@ impl Rig {
         self.log().read(topic, from, usize::MAX, usize::MAX).unwrap()
     }
 
-    /// Entries and bytes of each ledger, the open one last.
+    /// Returns the entries and bytes of each ledger. The open ledger is last.
     fn sizes(&self) -> Vec<(u64, u64)> {
         let ledgers = self.log().ledgers(A).unwrap();
         ledgers.iter().map(|one| (one.holds.entries, one.holds.bytes)).collect()
@@ -128,7 +129,7 @@ impl Rig {
 }
 
 #[test]
-fn a_ledger_is_full_by_entries_bytes_or_age_but_not_too_young() {
+fn ledger_is_full_by_entries_bytes_or_age_after_the_minimum_age() {
     let rolling =
         Rolling { max_bytes: 100, max_age: Duration::from_secs(240), min_age: Duration::from_secs(10) };
     let full = |entries, bytes, seconds: u64| {
@@ -136,19 +137,19 @@ fn a_ledger_is_full_by_entries_bytes_or_age_but_not_too_young() {
     };
     assert!(full(5, 0, 10) && full(1, 100, 10) && full(1, 0, 240) && full(9, 999, 999));
     assert!(!full(4, 99, 239));
-    assert!(!full(5, 100, 9), "however full");
-    assert!(!full(0, 0, 999), "never an empty one");
+    assert!(!full(5, 100, 9), "a full ledger stays open until the minimum age");
+    assert!(!full(0, 0, 999), "an empty ledger is never full");
 }
 
 #[test]
-fn the_defaults_are_pulsars() {
+fn defaults_match_pulsar() {
     let Rolling { max_bytes, max_age, min_age } = Rolling::default();
     assert_eq!((max_bytes, max_age.as_secs() / 60, min_age.as_secs() / 60), (2048 * 1024 * 1024, 240, 10));
     assert_eq!(Options::default().max_entries_per_ledger, 50_000);
 }
 
 #[test]
-fn a_ledger_rolls_by_bytes() {
+fn ledger_rolls_over_by_size() {
     let rig = Rig::new(1000, Rolling { max_bytes: 25, ..Rolling::BY_ENTRIES });
     for _ in 0..7 {
         rig.append(&[0; 10]);
@@ -157,7 +158,7 @@ fn a_ledger_rolls_by_bytes() {
 }
 
 #[test]
-fn a_ledger_rolls_by_age_with_the_next_entry_or_when_asked() {
+fn ledger_rolls_over_by_age_on_append_or_on_request() {
     let rig = Rig::new(
         1000,
         Rolling { max_age: Duration::from_secs(240), min_age: Duration::ZERO, ..Rolling::BY_ENTRIES },
@@ -171,7 +172,7 @@ fn a_ledger_rolls_by_age_with_the_next_entry_or_when_asked() {
     assert_eq!(rig.sizes(), [(2, 2), (1, 1)]);
     rig.pass(240_000);
     assert!(rig.log().roll(A, Roll::IfDue).unwrap());
-    assert!(!rig.log().roll(A, Roll::IfDue).unwrap(), "the new one has no entry");
+    assert!(!rig.log().roll(A, Roll::IfDue).unwrap(), "the new ledger is empty");
     assert!(!rig.log().roll(A, Roll::Now).unwrap());
     assert_eq!(rig.sizes(), [(2, 2), (1, 1), (0, 0)]);
     let ledgers = rig.log().ledgers(A).unwrap();
@@ -183,7 +184,7 @@ fn a_ledger_rolls_by_age_with_the_next_entry_or_when_asked() {
 }
 
 #[test]
-fn a_full_ledger_waits_until_it_is_old_enough() {
+fn full_ledger_stays_open_until_the_minimum_age() {
     let rig = Rig::new(2, Rolling { min_age: Duration::from_secs(600), ..Rolling::BY_ENTRIES });
     for _ in 0..5 {
         rig.append(b"x");
@@ -192,11 +193,11 @@ fn a_full_ledger_waits_until_it_is_old_enough() {
     rig.pass(10 * MINUTE);
     rig.append(b"x");
     assert_eq!(rig.sizes(), [(5, 5), (1, 1)]);
-    assert!(rig.log().roll(A, Roll::Now).unwrap(), "whoever says now means it");
+    assert!(rig.log().roll(A, Roll::Now).unwrap(), "a forced rollover ignores the minimum age");
 }
 
 #[test]
-fn a_clock_that_is_set_back_closes_nothing_and_breaks_nothing() {
+fn clock_going_backwards_causes_no_rollover_or_failure() {
     let rig = Rig::new(
         1000,
         Rolling { max_age: Duration::from_secs(1), min_age: Duration::ZERO, ..Rolling::BY_ENTRIES },
@@ -206,12 +207,12 @@ fn a_clock_that_is_set_back_closes_nothing_and_breaks_nothing() {
     rig.append(b"b");
     assert!(rig.log().roll(A, Roll::Now).unwrap());
     let ledgers = rig.log().ledgers(A).unwrap();
-    assert!(ledgers[0].closed_at.is_some(), "closed at 0 is closed all the same");
+    assert!(ledgers[0].closed_at.is_some(), "a ledger closed at time 0 counts as closed");
     assert_eq!(rig.sizes(), [(2, 2), (0, 0)]);
 }
 
 #[test]
-fn a_start_begins_a_new_ledger_with_the_first_entry_and_sizes_stay_true() {
+fn first_append_after_a_restart_starts_a_new_ledger() {
     let mut rig = Rig::new(1000, Rolling::BY_ENTRIES);
     rig.append(&[0; 10]);
     rig.append(&[0; 5]);
@@ -222,22 +223,22 @@ fn a_start_begins_a_new_ledger_with_the_first_entry_and_sizes_stay_true() {
     assert_eq!(rig.sizes(), [(2, 15), (1, 7)]);
     assert_eq!(rig.log().ledgers(A).unwrap()[0].holds.messages, 4);
     rig.reopen();
-    // Rolled when nothing was appended since the start.
+    // Roll over without any append since the restart.
     assert!(rig.log().roll(A, Roll::Now).unwrap());
     assert_eq!(rig.sizes(), [(2, 15), (1, 7), (0, 0)]);
     rig.reopen();
     rig.append(b"x");
-    assert_eq!(rig.sizes(), [(2, 15), (1, 7), (1, 1)], "an empty ledger is not kept");
+    assert_eq!(rig.sizes(), [(2, 15), (1, 7), (1, 1)], "the empty ledger is dropped");
     assert_eq!(rig.log().ledgers(B).unwrap(), []);
     assert!(!rig.log().roll(B, Roll::Now).unwrap());
 }
 
 #[test]
-fn ledgers_in_front_are_deleted_whole_and_for_good() {
+fn trim_permanently_deletes_the_oldest_ledgers() {
     let mut rig = Rig::new(3, Rolling::BY_ENTRIES);
     let at: Vec<Position> = (0..8).map(|_| rig.append(&[0; 10])).collect();
     let ledgers = rig.numbers();
-    assert!(rig.log().trim(A, ledgers[0], &|| true).unwrap(), "nothing lies before the first");
+    assert!(rig.log().trim(A, ledgers[0], &|| true).unwrap(), "there is nothing before the first ledger");
     assert_eq!(rig.entries(A).len(), 8);
     assert!(rig.log().trim(A, ledgers[1], &|| true).unwrap());
     let check = |rig: &Rig| {
@@ -246,7 +247,7 @@ fn ledgers_in_front_are_deleted_whole_and_for_good() {
         assert_eq!(rig.log().bounds(A).unwrap(), Some((at[3], at[7])));
         let all = Counts { entries: 5, messages: 10, bytes: 50 };
         assert_eq!(rig.log().count_after(A, None).unwrap(), all);
-        assert_eq!(rig.log().count_after(A, Some(at[1])).unwrap(), all, "after what is gone comes the first");
+        assert_eq!(rig.log().count_after(A, Some(at[1])).unwrap(), all, "counting from a trimmed position starts at the first entry");
         assert_eq!(rig.log().count_after(A, Some(at[4])).unwrap().entries, 3);
         assert_eq!(rig.log().read(A, at[0], 1, 100).unwrap()[0].position, at[3]);
     };
@@ -254,12 +255,12 @@ fn ledgers_in_front_are_deleted_whole_and_for_good() {
     rig.reopen();
     check(&rig);
     assert!(rig.log().trim(A, u64::MAX, &|| true).unwrap());
-    assert_eq!(rig.numbers(), ledgers[2..], "the open one stays");
-    assert_eq!(rig.append(b"x").ledger, ledgers[2] + 1, "after the start, a new one");
+    assert_eq!(rig.numbers(), ledgers[2..], "the open ledger is not trimmed");
+    assert_eq!(rig.append(b"x").ledger, ledgers[2] + 1, "a new ledger starts after the restart");
 }
 
 #[test]
-fn what_was_taken_is_known_when_all_of_it_is_deleted() {
+fn counts_stay_correct_after_all_entries_are_trimmed() {
     let mut rig = Rig::new(3, Rolling::BY_ENTRIES);
     for _ in 0..4 {
         rig.append(&[0; 10]);
@@ -275,7 +276,7 @@ fn what_was_taken_is_known_when_all_of_it_is_deleted() {
 }
 
 #[test]
-fn an_interrupted_deletion_is_not_seen_and_goes_on_later() {
+fn interrupted_trim_hides_ledgers_and_resumes_later() {
     let mut rig = Rig::new(3, Rolling::BY_ENTRIES);
     for _ in 0..7 {
         rig.append(b"x");
@@ -291,7 +292,7 @@ fn an_interrupted_deletion_is_not_seen_and_goes_on_later() {
 }
 
 #[test]
-fn a_deleted_topic_leaves_no_rows_and_is_not_brought_back_by_trimming() {
+fn deleted_topic_leaves_no_rows_and_is_not_restored_by_trim() {
     let mut rig = Rig::new(2, Rolling::BY_ENTRIES);
     for _ in 0..5 {
         rig.append(b"x");
@@ -306,12 +307,12 @@ fn a_deleted_topic_leaves_no_rows_and_is_not_brought_back_by_trimming() {
     assert_eq!(rig.log().forgotten().unwrap(), [A]);
     assert!(rig.log().remove(A, &|| true).unwrap());
     let rows = rig.store().log.disk.read(|engine| Ok(engine.ledgers.iter().count())).unwrap();
-    assert_eq!(rows, 1, "that of the other topic");
+    assert_eq!(rows, 1, "only the other topic's row remains");
     assert_eq!(rig.log().ledgers(B).unwrap().len(), 1);
 }
 
 #[test]
-fn a_failed_write_leaves_true_sizes() {
+fn ledger_sizes_stay_correct_after_failed_writes() {
     let mut rig = Rig::new(3, Rolling::BY_ENTRIES);
     let failing = Arc::new(AtomicU64::new(0));
     for point in [Point::Write, Point::Sync] {
@@ -343,12 +344,12 @@ fn a_failed_write_leaves_true_sizes() {
     }
 }
 
-/// An entry as it was stored before there were runs, and still is if it is alone.
+/// Encodes a single entry. This is also the encoding that predates runs.
 fn run_of(before: Counts, messages: u32, bytes: &[u8]) -> Vec<u8> {
     layout::NewRun::split(before, &[(messages, bytes)], 0).next().unwrap().encode()
 }
 
-/// A folder as weir made it before there were rows.
+/// Creates a format 1 data directory, which has no ledger rows.
 fn old_folder(folder: &TempDir, ledgers: &[(u64, u64)]) {
     let engine = folder.path().join("engine");
     let db = fjall::Database::builder(&engine)
@@ -375,7 +376,7 @@ fn old_folder(folder: &TempDir, ledgers: &[(u64, u64)]) {
 }
 
 #[test]
-fn an_old_folder_opens_as_it_is_and_its_ledgers_are_found() {
+fn ledgers_of_a_format_1_directory_are_discovered() {
     for first_append in [false, true] {
         let mut rig = Rig::new(1000, Rolling::BY_ENTRIES);
         rig.store = None;
@@ -393,7 +394,7 @@ fn an_old_folder_opens_as_it_is_and_its_ledgers_are_found() {
         assert_eq!(ledgers.last().unwrap().closed_at, None);
         rig.pass(500);
         rig.reopen();
-        assert_eq!(rig.log().ledgers(A).unwrap(), ledgers, "once for ever");
+        assert_eq!(rig.log().ledgers(A).unwrap(), ledgers, "the rows are reconstructed only once");
         assert!(rig.log().trim(A, 9, &|| true).unwrap());
         assert_eq!(rig.sizes(), expected[2..]);
         assert_eq!(rig.log().count_after(A, None).unwrap().entries, 4 + u64::from(first_append));
@@ -401,11 +402,11 @@ fn an_old_folder_opens_as_it_is_and_its_ledgers_are_found() {
 }
 
 #[test]
-fn ledgers_that_an_older_weir_added_are_found_too() {
+fn ledgers_added_by_an_older_version_are_discovered() {
     let mut rig = Rig::new(1000, Rolling::BY_ENTRIES);
     rig.append(&[0; 10]);
     let ledger = rig.append(&[0; 10]).ledger;
-    // What a weir without rows does after its start: the next ledger, and no row.
+    // Simulate a version without ledger rows: after a restart it starts the next ledger and writes no row.
     let taken = Counts { entries: 2, messages: 4, bytes: 20 };
     rig.store()
         .log

@@ -1,7 +1,7 @@
-//! Deleting whole ledgers from a topic's beginning.
+//! Ledger trimming: deletes whole ledgers from the start of a topic.
 //!
-//! First the topic's *floor* is raised, durably: nothing below it is seen any more. Then what lies below is
-//! removed in steps. If that is interrupted, the next deletion goes on with it.
+//! The topic's *floor* is first raised durably, which hides all ledgers below it. Their data is then removed
+//! in steps. If that is interrupted, the next trim resumes it.
 
 use std::collections::HashMap;
 use std::ops::Bound;
@@ -13,19 +13,19 @@ use crate::entries::{Position, TopicId};
 use crate::layout;
 use crate::store::StoreError;
 
-/// The first ledger of a topic that is there.
+/// The first ledger of a topic that has not been trimmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Floor {
     pub(crate) ledger: u64,
-    /// Whether something may still lie below it.
+    /// Whether data below the floor may still need to be removed.
     pub(crate) pending: bool,
 }
 
-/// The topics of which ledgers were deleted; some 40 bytes each. Held for moments.
+/// Floors of the topics that have been trimmed, about 40 bytes each. The lock is held only briefly.
 pub(crate) type Floors = RwLock<HashMap<TopicId, Floor>>;
 
 impl Disk {
-    /// Writes a floor down, durably.
+    /// Durably stores a topic's floor.
     pub(crate) fn put_floor(&self, topic: TopicId, floor: Floor) -> Result<(), StoreError> {
         self.commit(Durability::Machine, |engine, batch| {
             batch.insert(&engine.topics, layout::topic_key(topic), layout::live_topic(floor));
@@ -33,8 +33,8 @@ impl Disk {
         })
     }
 
-    /// Removes entries and rows below a floor, in steps between which `go_on` is asked. Gives back whether
-    /// nothing is left there. Objects of what was offloaded are left to whoever deletes objects.
+    /// Removes entries and rows below a floor in steps, calling `should_continue` between them. Returns
+    /// whether the removal is complete. Offloaded objects are only queued for deletion.
     pub(crate) fn clear_below(
         &self,
         topic: TopicId,

@@ -1,4 +1,4 @@
-//! Packing and unpacking a block.
+//! Block compression and decompression.
 
 use std::fmt;
 use std::io::Read;
@@ -8,14 +8,14 @@ use bytes::Bytes;
 
 use super::ObjectError;
 
-/// How a writer packs blocks. Readers take what each block says of itself.
+/// Compression setting for writing blocks. Readers use the codec recorded in each block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     None,
     /// LZ4.
     Lz4,
-    /// Zstandard at this level, 1 to 19.
+    /// Zstandard at the given level, from 1 to 19.
     Zstd(i32),
 }
 
@@ -24,7 +24,7 @@ impl Compression {
 }
 
 impl Default for Compression {
-    /// What was measured to be worth its time: [`object`](crate::object).
+    /// Returns LZ4. See [`object`](crate::object) for the measurements behind this choice.
     fn default() -> Self {
         Self::Lz4
     }
@@ -51,11 +51,11 @@ impl FromStr for Compression {
             "zstd" => Some(Self::Zstd(1)),
             _ => text.strip_prefix("zstd:").and_then(zstd),
         };
-        found.ok_or_else(|| format!("{text:?} is no compression; expected {}", Self::EXPECTED))
+        found.ok_or_else(|| format!("unknown compression {text:?}; expected {}", Self::EXPECTED))
     }
 }
 
-/// How a block is packed.
+/// The codec of a stored block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Codec {
     Stored,
@@ -77,7 +77,7 @@ impl Codec {
     }
 }
 
-/// Packs a block. What does not get smaller by a sixteenth at least is given back as it was.
+/// Compresses a block. Returns it uncompressed if compression saves less than one sixteenth.
 pub(super) fn pack(unpacked: Vec<u8>, compression: Compression) -> Result<(Codec, Vec<u8>), ObjectError> {
     let (codec, packed) = match compression {
         Compression::None => return Ok((Codec::Stored, unpacked)),
@@ -88,34 +88,34 @@ pub(super) fn pack(unpacked: Vec<u8>, compression: Compression) -> Result<(Codec
     Ok(if worth_it { (codec, packed) } else { (Codec::Stored, unpacked) })
 }
 
-/// Unpacks a block at byte `at`, which is to have `length` bytes then. No more memory is taken than it really
-/// unpacks to, whatever it says.
+/// Decompresses the block at byte offset `at`, which must yield `length` bytes. Memory use is bounded by the
+/// actual data, whatever length the block declares.
 pub(super) fn unpack(codec: Codec, stored: &[u8], length: usize, at: u64) -> Result<Bytes, ObjectError> {
     let bad = |what: String| ObjectError::damaged(at, what);
     let unpacked = match codec {
-        // It would keep all alive that was read with it.
+        // Copy the block, because a slice would keep the whole read buffer alive.
         Codec::Stored => Bytes::copy_from_slice(stored),
         Codec::Lz4 => {
-            // No LZ4 block unpacks to more than 255 times its length.
+            // An LZ4 block expands by a factor of at most 255.
             let Some(length) =
                 i32::try_from(length).ok().filter(|_| length <= stored.len().saturating_mul(255))
             else {
-                return Err(bad(format!("{} bytes of LZ4 cannot unpack to {length}", stored.len())));
+                return Err(bad(format!("{} bytes of LZ4 cannot decompress to {length}", stored.len())));
             };
             let unpacked = lz4::block::decompress(stored, Some(length));
-            unpacked.map_err(|error| bad(format!("a block is no LZ4: {error}")))?.into()
+            unpacked.map_err(|error| bad(format!("invalid LZ4 block: {error}")))?.into()
         }
         Codec::Zstd => {
             let mut unpacked = Vec::with_capacity(length.min(stored.len().saturating_mul(64)));
             let decoder = zstd::Decoder::with_buffer(stored);
             let read = decoder.and_then(|decoder| decoder.take(length as u64 + 1).read_to_end(&mut unpacked));
-            read.map_err(|error| bad(format!("a block is no Zstandard: {error}")))?;
+            read.map_err(|error| bad(format!("invalid Zstandard block: {error}")))?;
             unpacked.into()
         }
     };
     if unpacked.len() != length {
         return Err(bad(format!(
-            "a block was to unpack to {length} bytes, there are {} or more",
+            "expected a block to decompress to {length} bytes, but got {} or more",
             unpacked.len()
         )));
     }

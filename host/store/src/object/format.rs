@@ -1,4 +1,4 @@
-//! The layout of an object, as bytes; see [`object`](crate::object).
+//! Binary encoding of an object. See [`object`](crate::object) for the layout.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
@@ -7,7 +7,7 @@ use super::codec::Codec;
 use super::{MAX_UNPACKED_BYTES, ObjectError};
 use crate::entries::{Counts, TopicId};
 
-/// The layout that this weir writes and reads.
+/// The object format version that this weir writes and reads.
 pub const VERSION: u16 = 1;
 
 pub(super) const MAGIC: [u8; 8] = *b"WEIRLDGR";
@@ -16,45 +16,45 @@ const END_MAGIC: [u8; 8] = *b"WEIREND1";
 pub(super) const PRELUDE_BYTES: usize = 16;
 pub(super) const BLOCK_HEAD_BYTES: usize = 32;
 pub(super) const TAIL_BYTES: usize = 48;
-/// What stands before an entry's bytes in a block.
+/// Size of the header that precedes each entry in a block.
 pub(super) const ENTRY_HEAD_BYTES: usize = 8;
-/// The longest name of a topic.
+/// Maximum length of a topic name.
 pub(super) const MAX_NAME_BYTES: usize = 64 * 1024;
-/// Numbers of the index before the name, and for each block.
+/// Sizes of the index fields before the topic name, and of the index entry for one block.
 const HEAD_BYTES: usize = 10 * 8;
 const BLOCK_INFO_BYTES: usize = 8 + 4 + 3 * 8;
 
-/// Which ledger an object is.
+/// Metadata that identifies the ledger in an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// The number of its topic in the store that wrote it.
+    /// ID of the topic in the store that wrote the object.
     pub topic: Option<TopicId>,
-    /// The topic's name, for people.
+    /// Topic name, for information only.
     pub name: String,
-    /// The ledger's number.
+    /// Ledger ID.
     pub ledger: u64,
-    /// When it was begun, in milliseconds since 1970.
+    /// Creation time of the ledger, in milliseconds since the Unix epoch.
     pub created_at: u64,
-    /// When it was closed.
+    /// Close time of the ledger, in the same unit.
     pub closed_at: u64,
-    /// What the topic took before it.
+    /// The topic's cumulative counts before the ledger.
     pub before: Counts,
-    /// What it holds.
+    /// The ledger's own counts.
     pub holds: Counts,
 }
 
-/// A block, as the index names it.
+/// Index entry for one block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockInfo {
-    /// Where its head begins.
+    /// Offset of the block header in the object.
     pub offset: u64,
-    /// Its bytes, head and all.
+    /// Size of the block, including its header.
     pub length: u32,
-    /// Its first entry.
+    /// ID of the block's first entry.
     pub first_entry: u64,
-    /// Messages of the ledger before it.
+    /// Number of the ledger's messages before the block.
     pub messages: u64,
-    /// Bytes of the ledger's entries before it.
+    /// Size of the ledger's entries before the block, in bytes.
     pub bytes: u64,
 }
 
@@ -81,7 +81,7 @@ fn version(input: &mut Input<'_>) -> Result<(), ObjectError> {
     input.zeros::<6>()
 }
 
-/// What stands before a block's bytes.
+/// The header that precedes a block's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlockHead {
     pub(super) first_entry: u64,
@@ -92,7 +92,7 @@ pub(super) struct BlockHead {
 }
 
 impl BlockHead {
-    /// The head of a block of which this is stored.
+    /// Encodes the header, including its checksum over `stored`.
     pub(super) fn encode(&self, stored: &[u8]) -> [u8; BLOCK_HEAD_BYTES] {
         let mut bytes = [0; BLOCK_HEAD_BYTES];
         bytes[..8].copy_from_slice(&self.first_entry.to_le_bytes());
@@ -105,7 +105,7 @@ impl BlockHead {
         bytes
     }
 
-    /// A whole block, which lies at `at`: its head, and what is stored.
+    /// Decodes a complete block at byte offset `at` into its header and stored data.
     pub(super) fn decode(block: &Bytes, at: u64) -> Result<(Self, Bytes), ObjectError> {
         let mut input = Input::new(block, at);
         let first_entry = input.u64()?;
@@ -115,19 +115,20 @@ impl BlockHead {
         let (unpacked, stored) = (input.u32()?, input.u32()?);
         let sum = input.u64()?;
         if input.rest().len() != stored as usize {
-            let what = format!("a block of {} stored bytes says that it has {stored}", input.rest().len());
+            let what = format!("a block has {} stored bytes but declares {stored}", input.rest().len());
             return Err(ObjectError::damaged(at, what));
         }
         if checksum(&block[..24], input.rest()) != sum {
-            return Err(ObjectError::damaged(at, "the checksum of a block is not that of its bytes"));
+            return Err(ObjectError::damaged(at, "block checksum mismatch"));
         }
         let codec = Codec::of(codec).ok_or_else(|| {
-            ObjectError::damaged(at, format!("a block is packed by codec {codec}, expected 0, 1 or 2"))
+            ObjectError::damaged(at, format!("a block has unknown codec {codec}, expected 0, 1 or 2"))
         })?;
         if unpacked as usize > MAX_UNPACKED_BYTES {
             return Err(ObjectError::damaged(
                 at,
-                format!("a block unpacks to {unpacked} bytes, expected at most {MAX_UNPACKED_BYTES}"),
+                format!("a block declares {unpacked} uncompressed bytes, expected at most \
+                     {MAX_UNPACKED_BYTES}"),
             ));
         }
         let head = Self { first_entry, entries, codec, unpacked, stored };
@@ -142,7 +143,7 @@ fn checksum(head: &[u8], stored: &[u8]) -> u64 {
     sum.digest()
 }
 
-/// The index and the tail behind it; the index begins at `offset`.
+/// Encodes the index and the tail. The index starts at `offset`.
 pub(super) fn encode_end(head: &Head, blocks: &[BlockInfo], offset: u64) -> Vec<u8> {
     let mut index = Vec::with_capacity(HEAD_BYTES + head.name.len() + blocks.len() * BLOCK_INFO_BYTES + 64);
     let Head { topic, name, ledger, created_at, closed_at, before, holds } = head;
@@ -176,10 +177,10 @@ pub(super) fn encode_end(head: &Head, blocks: &[BlockInfo], offset: u64) -> Vec<
 }
 
 fn length(length: usize) -> u32 {
-    u32::try_from(length).expect("names are checked, and blocks are larger than their names")
+    u32::try_from(length).expect("the name length is checked, and the block count fits in 32 bits")
 }
 
-/// Where the index lies.
+/// Location and checksum of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tail {
     pub(super) index: u64,
@@ -188,33 +189,33 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// From the last bytes of an object of this length.
+    /// Decodes the last bytes of an object whose length is `object`.
     pub(super) fn decode(bytes: &[u8], object: u64) -> Result<Self, ObjectError> {
         let at = object.saturating_sub(bytes.len() as u64);
         let mut input = Input::new(bytes, at);
         let (index, index_bytes, sum, length) = (input.u64()?, input.u64()?, input.u64()?, input.u64()?);
         let mut end = Input::new(input.rest(), at + 32);
         if end.rest().len() != 16 || end.rest()[8..] != END_MAGIC {
-            return Err(ObjectError::NotAnObject("it does not end with WEIREND1 (is it whole?)"));
+            return Err(ObjectError::NotAnObject("it does not end with WEIREND1 (is it truncated?)"));
         }
         version(&mut end)?;
         if length != object {
-            let what = format!("the object has {object} bytes and says that it has {length}");
+            let what = format!("the object has {object} bytes but declares {length}");
             return Err(ObjectError::damaged(at, what));
         }
         let end = index.checked_add(index_bytes).and_then(|end| end.checked_add(TAIL_BYTES as u64));
         if end != Some(object) || index < PRELUDE_BYTES as u64 {
-            return Err(ObjectError::damaged(at, "the index does not lie between the blocks and the tail"));
+            return Err(ObjectError::damaged(at, "the index is not located between the blocks and the tail"));
         }
         Ok(Self { index, index_bytes, sum })
     }
 
-    /// The index, from its bytes. Blocks lie back to back, and entries follow one another.
+    /// Decodes the index, and checks that blocks are contiguous and entries are in order.
     pub(super) fn decode_index(&self, bytes: &[u8]) -> Result<(Head, Vec<BlockInfo>), ObjectError> {
         if xxh3_64(bytes) != self.sum {
             return Err(ObjectError::damaged(
                 self.index,
-                "the checksum of the index is not that of its bytes",
+                "index checksum mismatch",
             ));
         }
         let mut input = Input::new(bytes, self.index);
@@ -225,7 +226,7 @@ impl Tail {
         let count = input.u32()? as usize;
         if input.rest().len() != count.saturating_mul(BLOCK_INFO_BYTES) {
             let what =
-                format!("the index names {count} blocks and has {} bytes for them", input.rest().len());
+                format!("the index declares {count} blocks but has {} bytes for them", input.rest().len());
             return Err(ObjectError::damaged(input.at, what));
         }
         let head = Head { topic, name, ledger, created_at, closed_at, before, holds };
@@ -255,20 +256,20 @@ impl Tail {
             if !(follows && fits && inside) {
                 return Err(ObjectError::damaged(
                     at,
-                    "a block of the index does not follow the one before it",
+                    "a block in the index does not follow the previous block",
                 ));
             }
             next += u64::from(block.length);
             blocks.push(block);
         }
         if next != self.index || blocks.is_empty() != (holds.entries == 0) {
-            return Err(ObjectError::damaged(self.index, "the blocks of the index do not fill the object"));
+            return Err(ObjectError::damaged(self.index, "the blocks in the index do not cover the object"));
         }
         Ok((head, blocks))
     }
 }
 
-/// What is left to read, and where in the object that is.
+/// Decoder for the remaining bytes, with their offset in the object.
 pub(super) struct Input<'a> {
     bytes: &'a [u8],
     at: u64,
@@ -287,7 +288,7 @@ impl<'a> Input<'a> {
         let Some((head, rest)) = self.bytes.split_first_chunk::<N>() else {
             return Err(ObjectError::damaged(
                 self.at,
-                format!("expected {N} more bytes, there are {}", self.bytes.len()),
+                format!("expected {N} more bytes, found {}", self.bytes.len()),
             ));
         };
         self.bytes = rest;
@@ -308,12 +309,12 @@ impl<'a> Input<'a> {
         if self.take::<N>()? == [0; N] {
             return Ok(());
         }
-        Err(ObjectError::damaged(at, "bytes that this layout leaves zero are not"))
+        Err(ObjectError::damaged(at, "reserved bytes are not zero"))
     }
 
     pub(super) fn skip(&mut self, bytes: usize) -> Result<(), ObjectError> {
         if bytes > self.bytes.len() {
-            let what = format!("expected {bytes} more bytes, there are {}", self.bytes.len());
+            let what = format!("expected {bytes} more bytes, found {}", self.bytes.len());
             return Err(ObjectError::damaged(self.at, what));
         }
         self.bytes = &self.bytes[bytes..];
@@ -329,15 +330,15 @@ impl<'a> Input<'a> {
         let at = self.at;
         let bytes = self.u32()? as usize;
         if bytes > MAX_NAME_BYTES || bytes > self.bytes.len() {
-            return Err(ObjectError::damaged(at, format!("a name of {bytes} bytes does not fit")));
+            return Err(ObjectError::damaged(at, format!("a topic name of {bytes} bytes is too long or truncated")));
         }
         let text = String::from_utf8(self.bytes[..bytes].to_vec());
         self.skip(bytes)?;
-        text.map_err(|_not_text| ObjectError::damaged(at, "a name is not text"))
+        text.map_err(|_not_text| ObjectError::damaged(at, "the topic name is not valid UTF-8"))
     }
 }
 
-/// Bytes with the checksums that they would have had: for tests that change them.
+/// Recomputes the checksums of an object that a test has modified.
 #[cfg(test)]
 pub(super) fn seal(object: &mut [u8]) -> Option<()> {
     let number = |object: &[u8], at: usize| -> Option<u64> {

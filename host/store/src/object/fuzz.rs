@@ -1,11 +1,11 @@
-//! Objects of others, changed at random for as long as there is time: whatever lies in a bucket is an object or
-//! an error, takes no more memory than it has a right to, and never breaks the reader.
+//! Fuzz test of the object reader. For any bytes in a bucket, the reader must return an object or an error,
+//! without panicking or using excessive memory.
 //!
-//! Checksums would keep nearly every change away from what lies behind them, so most changed objects get theirs
-//! made anew, as whoever means harm would.
+//! Checksums would reject nearly all mutations before they reach the parser, so most mutated objects get
+//! their checksums recomputed, as an attacker would do.
 //!
-//! `make fuzz` gives this a minute (`WEIR_FUZZ_SECONDS`); `make test` a fraction of a second. What was found is found
-//! again by its seed (`WEIR_FUZZ_SEED`).
+//! `make fuzz` runs this for a minute (`WEIR_FUZZ_SECONDS`) and `make test` for a fraction of a second.
+//! Reproduce a failure with its seed (`WEIR_FUZZ_SEED`).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ use super::format::seal;
 use super::tests::object;
 use super::*;
 
-/// Xorshift.
+/// Xorshift random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -32,7 +32,7 @@ impl Dice {
     }
 
     fn change(&mut self, bytes: &mut Vec<u8>) {
-        /// Numbers that lengths and offsets are wrong with.
+        /// Boundary values for lengths and offsets.
         const ODD: [u64; 9] = [0, 1, 0x7f, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff, 1 << 63, u64::MAX];
         for _ in 0..=self.below(3) {
             let at = self.below(bytes.len());
@@ -45,7 +45,7 @@ impl Dice {
                     let length = [1, 2, 4, 8][self.below(4)];
                     bytes.iter_mut().skip(at).zip(&odd[..length]).for_each(|(to, from)| *to = *from);
                 }
-                // The end, where every number counts.
+                // Mutate the index and tail, where every field matters.
                 _ => {
                     let at = bytes.len().saturating_sub(1 + self.below(400));
                     let odd = ODD[self.below(ODD.len())].to_le_bytes();
@@ -78,7 +78,7 @@ fn target(bytes: &[u8]) {
 }
 
 #[test]
-fn fuzz_the_reader_of_objects() {
+fn fuzz_object_reader() {
     let told = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let time = told("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);
     let seed = told("WEIR_FUZZ_SEED").unwrap_or_else(|| {
@@ -94,7 +94,7 @@ fn fuzz_the_reader_of_objects() {
             input.clone_from(&seeds[dice.below(seeds.len())]);
             dice.change(&mut input);
             if dice.below(8) > 0 {
-                // What is too broken for a seal goes without one.
+                // If the object is too corrupt to recompute its checksums, use it as it is.
                 let _ = seal(&mut input);
             }
             target(&input);

@@ -1,4 +1,4 @@
-//! An object as weir wrote it first, byte for byte: what lies in somebody's bucket has to stay readable.
+//! Golden test of the object format. Objects that are already in users' buckets must stay readable.
 
 use std::fs;
 use std::path::Path;
@@ -12,9 +12,10 @@ fn entries() -> Vec<(u32, Vec<u8>)> {
     vec![(1, b"one".to_vec()), (10, b"a batch of ten".to_vec()), (1, Vec::new())]
 }
 
-/// `WEIR_GOLDEN=1 cargo test -p weir-store golden` writes it anew, which a new layout needs a reason for.
+/// `WEIR_GOLDEN=1 cargo test -p weir-store golden` regenerates the file. Do that only for a deliberate format
+/// change.
 #[test]
-fn the_layout_stays_what_it_is() {
+fn object_format_is_unchanged() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/object/golden.ledger");
     let written = object(&entries(), Compression::None);
     if std::env::var_os("WEIR_GOLDEN").is_some() {

@@ -1,4 +1,4 @@
-//! Object → entries, by ranges. Trusts no byte of it.
+//! Object reader, based on ranged reads. It treats all input as untrusted.
 
 use std::fs::File;
 use std::io;
@@ -13,21 +13,21 @@ use super::format::{
 use super::{ObjectError, codec};
 use crate::entries::{Counts, Position, StoredEntry};
 
-/// What is read at first: the tail, and the index of all but large ledgers.
+/// Size of the first read. It covers the tail and, except for large ledgers, the index.
 const END_BYTES: u64 = 64 * 1024;
 
-/// Where an object lies. Reading blocks.
+/// Random-access storage of an object. All methods block.
 pub trait Source {
-    /// The length of the object, in bytes.
+    /// Returns the length of the object in bytes.
     ///
     /// # Errors
-    /// When it cannot be asked.
+    /// Fails if the length cannot be determined.
     fn length(&self) -> io::Result<u64>;
 
-    /// The bytes of a range, which lies inside the object.
+    /// Reads a byte range that is within the object.
     ///
     /// # Errors
-    /// When they cannot be read, or are fewer.
+    /// Fails if the range cannot be read completely.
     fn read(&self, range: Range<u64>) -> io::Result<Bytes>;
 }
 
@@ -59,7 +59,8 @@ impl Source for Bytes {
     }
 }
 
-/// What an object says of itself, and where its blocks lie: what is kept of it to read from it. 40 bytes a block.
+/// An object's metadata and block locations, which is all that is needed to read from it. Uses 40 bytes of
+/// memory per block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Index {
     head: Head,
@@ -67,32 +68,32 @@ pub struct Index {
     object_bytes: u64,
 }
 
-/// One ranged read, and the blocks that it brings.
+/// One ranged read and the blocks that it covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Bytes of the object.
+    /// Byte range in the object.
     pub bytes: Range<u64>,
-    /// The blocks in them, by their number.
+    /// Indexes of the blocks in that range.
     pub blocks: Range<usize>,
 }
 
 impl Index {
-    /// Reads the index: one read, or two if it is larger than 64 KiB.
+    /// Reads the index with one read, or two if it is larger than 64 KiB.
     ///
     /// # Errors
-    /// When the object cannot be read, or is none.
+    /// Fails if the source cannot be read or is not a valid object.
     pub fn open(source: &impl Source) -> Result<Self, ObjectError> {
         let length = source.length()?;
         let least = (PRELUDE_BYTES + TAIL_BYTES) as u64;
         if length < least {
-            return Err(ObjectError::NotAnObject("it is shorter than any"));
+            return Err(ObjectError::NotAnObject("it is too short"));
         }
         let from = length.saturating_sub(END_BYTES);
         let end = read(source, from..length)?;
         let tail = Tail::decode(&end[end.len() - TAIL_BYTES..], length)?;
         let index = tail.index..tail.index + tail.index_bytes;
         let (head, blocks) = if index.start >= from {
-            let at = |at: u64| usize::try_from(at - from).expect("it lies in what was read");
+            let at = |at: u64| usize::try_from(at - from).expect("the index is within the bytes that were read");
             tail.decode_index(&end[at(index.start)..at(index.end)])?
         } else {
             tail.decode_index(&read(source, index)?)?
@@ -100,22 +101,23 @@ impl Index {
         Ok(Self { head, blocks, object_bytes: length })
     }
 
-    /// Which ledger it is.
+    /// Returns the ledger's metadata.
     pub fn head(&self) -> &Head {
         &self.head
     }
 
-    /// Its blocks, in order.
+    /// Returns the blocks, in order.
     pub fn blocks(&self) -> &[BlockInfo] {
         &self.blocks
     }
 
-    /// Bytes of the object.
+    /// Returns the size of the object in bytes.
     pub fn object_bytes(&self) -> u64 {
         self.object_bytes
     }
 
-    /// What the ledger holds in front of a block; all of it behind the last one.
+    /// Returns the ledger's counts before a block. For an index past the last block, returns the ledger's
+    /// totals.
     pub(crate) fn in_front_of(&self, block: usize) -> Counts {
         let counts = |block: &BlockInfo| Counts {
             entries: block.first_entry,
@@ -125,9 +127,9 @@ impl Index {
         self.blocks.get(block).map_or(self.head.holds, counts)
     }
 
-    /// The one ranged read that brings entry `from` and those behind it: the block of that entry, and those that
-    /// follow as long as all together have at most `max_entries` entries in front of the last one and `max_bytes`
-    /// as they are stored. `None` behind the last entry.
+    /// Plans one ranged read starting at entry `from`. It covers the block of that entry, and further blocks
+    /// as long as each starts within `max_entries` entries of `from` and the total stored size is at most
+    /// `max_bytes`. Returns `None` if `from` is past the last entry.
     pub fn plan(&self, from: u64, max_entries: usize, max_bytes: usize) -> Option<Plan> {
         if from >= self.head.holds.entries || max_entries == 0 {
             return None;
@@ -146,10 +148,11 @@ impl Index {
         Some(Plan { bytes: begin..last.offset + u64::from(last.length), blocks: first..end })
     }
 
-    /// The entries of what a [`plan`](Self::plan) read, all of them. Each shares the memory of its block.
+    /// Decodes all entries in the bytes read for a [`plan`](Self::plan). Each entry shares the memory of its
+    /// block.
     ///
     /// # Errors
-    /// When a block is not what was written.
+    /// Fails if a block is corrupt.
     pub fn decode(&self, plan: &Plan, bytes: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
         let mut entries = Vec::new();
         for number in plan.blocks.clone() {
@@ -158,7 +161,8 @@ impl Index {
         Ok(entries)
     }
 
-    /// What the topic had taken before an entry: from its block, which [`decode`](Self::decode) gave.
+    /// Returns the topic's cumulative counts before `entry`, given the entries of its block from
+    /// [`decode`](Self::decode).
     pub fn before(&self, block: usize, entries: &[StoredEntry], entry: u64) -> Option<Counts> {
         self.blocks.get(block)?;
         let mut counts = self.head.before.plus(self.in_front_of(block));
@@ -169,7 +173,8 @@ impl Index {
         Some(counts)
     }
 
-    /// One block of what a plan read, still packed: if it has its checksum, and says of itself what the index does.
+    /// Returns one block of a planned read, still compressed, after checking its checksum and that its header
+    /// matches the index.
     pub(super) fn checked(
         &self,
         plan: &Plan,
@@ -177,7 +182,7 @@ impl Index {
         number: usize,
     ) -> Result<(BlockHead, Bytes), ObjectError> {
         let Some(info) = self.blocks.get(number) else {
-            return Err(ObjectError::damaged(plan.bytes.start, "a plan of another object"));
+            return Err(ObjectError::damaged(plan.bytes.start, "the read plan belongs to another object"));
         };
         let from = info.offset.checked_sub(plan.bytes.start).and_then(|from| usize::try_from(from).ok());
         let block = from
@@ -185,22 +190,22 @@ impl Index {
             .filter(|range| range.end <= bytes.len())
             .map(|range| bytes.slice(range));
         let block =
-            block.ok_or_else(|| ObjectError::damaged(info.offset, "fewer bytes than were asked for"))?;
+            block.ok_or_else(|| ObjectError::damaged(info.offset, "the read returned fewer bytes than requested"))?;
         let after = self.in_front_of(number + 1);
         let at = info.offset;
         let (head, stored) = BlockHead::decode(&block, at)?;
         let end = head.first_entry.checked_add(u64::from(head.entries));
         if head.first_entry != info.first_entry || end != Some(after.entries) {
-            return Err(ObjectError::damaged(at, "a block has other entries than the index says"));
+            return Err(ObjectError::damaged(at, "a block's entry range does not match the index"));
         }
-        // Before anything is unpacked: whoever reads counts on the index for the memory that this takes.
+        // Check this before decompressing: callers rely on the index to budget memory.
         let holds = after.since(self.in_front_of(number));
         let expected = holds
             .entries
             .checked_mul(ENTRY_HEAD_BYTES as u64)
             .and_then(|heads| heads.checked_add(holds.bytes));
         if expected != Some(head.unpacked.into()) {
-            return Err(ObjectError::damaged(at, "a block unpacks to another size than the index says"));
+            return Err(ObjectError::damaged(at, "a block's uncompressed size does not match the index"));
         }
         Ok((head, stored))
     }
@@ -223,34 +228,34 @@ impl Index {
                 Ok::<_, ObjectError>((messages, unpacked.slice(from..from + length)))
             };
             let (messages, bytes) = entry(&mut input)
-                .map_err(|_short| ObjectError::damaged(at, "a block ends within an entry"))?;
+                .map_err(|_short| ObjectError::damaged(at, "a block ends in the middle of an entry"))?;
             let position = Position { ledger: self.head.ledger, entry: taken.entries };
             let one = Counts { entries: 1, messages: u64::from(messages), bytes: bytes.len() as u64 };
             taken =
-                taken.checked_plus(one).ok_or_else(|| ObjectError::damaged(at, "counts beyond 64 bits"))?;
+                taken.checked_plus(one).ok_or_else(|| ObjectError::damaged(at, "entry counts overflow 64 bits"))?;
             entries.push(StoredEntry { position, messages, bytes });
         }
         if !input.rest().is_empty() || taken != after {
-            return Err(ObjectError::damaged(at, "a block holds something else than the index says"));
+            return Err(ObjectError::damaged(at, "a block's contents do not match the index"));
         }
         Ok(())
     }
 }
 
-/// A ranged read that brought what it was to bring.
+/// Reads a range and checks that the result has the requested length.
 pub(super) fn read(source: &impl Source, range: Range<u64>) -> Result<Bytes, ObjectError> {
     let (from, expected) = (range.start, range.end - range.start);
     let bytes = source.read(range)?;
     if bytes.len() as u64 != expected {
-        return Err(ObjectError::damaged(from, format!("asked for {expected} bytes, got {}", bytes.len())));
+        return Err(ObjectError::damaged(from, format!("requested {expected} bytes, got {}", bytes.len())));
     }
     Ok(bytes)
 }
 
-/// Whether an object begins as one.
+/// Checks the object's prelude.
 pub(super) fn check_begin(source: &impl Source) -> Result<(), ObjectError> {
     format::check_prelude(&read(source, 0..PRELUDE_BYTES as u64)?)
 }
 
-/// The most bytes that an entry takes beyond its own in a block.
+/// Maximum size that an entry adds to a block beyond its payload.
 pub const ENTRY_OVERHEAD_BYTES: usize = ENTRY_HEAD_BYTES;

@@ -1,4 +1,4 @@
-//! Objects as they are written and read.
+//! Tests of writing and reading objects.
 
 use std::cell::RefCell;
 use std::io;
@@ -33,7 +33,7 @@ pub(super) fn object(entries: &[(u32, Vec<u8>)], compression: Compression) -> By
     object.into()
 }
 
-/// Entries of about this size, of words.
+/// Generates `count` text entries of `size` bytes.
 fn words(count: usize, size: usize) -> Vec<(u32, Vec<u8>)> {
     let entry = |i: usize| {
         let text = format!("{{\"id\":{i},\"region\":\"us-west-{}\",\"delay\":{}}}", i % 4, i * 7 % 300);
@@ -51,7 +51,7 @@ fn stored(entries: &[(u32, Vec<u8>)]) -> Vec<StoredEntry> {
     (0..).zip(entries).map(entry).collect()
 }
 
-/// Notes what is read.
+/// An object source that records its reads.
 struct Noted {
     object: Bytes,
     reads: RefCell<Vec<Range<u64>>>,
@@ -75,13 +75,13 @@ fn all(object: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
 }
 
 #[test]
-fn one_entry_or_any_run_is_one_ranged_read() {
+fn any_entry_range_takes_one_ranged_read() {
     let entries = words(5000, 300);
     let expected = stored(&entries);
     for compression in [Compression::None, Compression::Lz4, Compression::Zstd(1)] {
         let source = Noted { object: object(&entries, compression), reads: RefCell::default() };
         let index = Index::open(&source).unwrap();
-        assert_eq!(source.reads.take().len(), 1, "one read opens it");
+        assert_eq!(source.reads.take().len(), 1, "opening takes one read");
         assert!(index.blocks().len() > 4, "{}", index.blocks().len());
         for (from, count) in [(0, 1), (1, 1), (2500, 1), (4999, 1), (850, 3), (100, 4000)] {
             let plan = index.plan(from, count, usize::MAX).unwrap();
@@ -94,14 +94,14 @@ fn one_entry_or_any_run_is_one_ranged_read() {
         }
         assert_eq!(index.plan(5000, 1, usize::MAX), None);
         let one = index.plan(0, usize::MAX, 0).unwrap();
-        assert_eq!(one.blocks, 0..1, "the first block is given whatever its size");
+        assert_eq!(one.blocks, 0..1, "the first block is included regardless of its size");
         let block = index.blocks()[0].length as usize;
         assert_eq!(index.plan(0, usize::MAX, 3 * block + block / 2).unwrap().blocks.end, 3);
     }
 }
 
 #[test]
-fn what_lies_before_an_entry_is_known_from_its_block() {
+fn counts_before_an_entry_are_derived_from_its_block() {
     let entries = words(3000, 300);
     let object = object(&entries, Compression::Lz4);
     let index = Index::open(&object).unwrap();
@@ -121,7 +121,7 @@ fn what_lies_before_an_entry_is_known_from_its_block() {
 }
 
 #[test]
-fn a_whole_object_is_verified() {
+fn intact_object_passes_verification() {
     for entries in
         [vec![], vec![(1, vec![])], words(3000, 300), vec![(9, vec![1; 3 * BLOCK_BYTES]), (1, vec![2])]]
     {
@@ -140,7 +140,7 @@ fn a_whole_object_is_verified() {
 }
 
 #[test]
-fn a_large_index_takes_two_reads() {
+fn large_index_takes_two_reads() {
     let entries = vec![(1, vec![7; BLOCK_BYTES]); 2500];
     let source = Noted { object: object(&entries, Compression::Lz4), reads: RefCell::default() };
     assert_eq!(Index::open(&source).unwrap().blocks().len(), 2500);
@@ -148,7 +148,7 @@ fn a_large_index_takes_two_reads() {
 }
 
 #[test]
-fn what_does_not_pack_is_stored_as_it_is() {
+fn incompressible_block_is_stored_uncompressed() {
     let mut state = 1_u32;
     let mut noise = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -162,7 +162,7 @@ fn what_does_not_pack_is_stored_as_it_is() {
 }
 
 #[test]
-fn every_changed_byte_is_found() {
+fn every_corrupt_byte_and_truncation_is_detected() {
     let good = object(&words(40, 20), Compression::Zstd(1));
     for at in 0..good.len() {
         let mut bad = good.to_vec();
@@ -172,29 +172,29 @@ fn every_changed_byte_is_found() {
         assert!(is_found, "byte {at} of {}", good.len());
     }
     for length in 0..good.len() {
-        assert!(verify(&good.slice(..length), |_| {}).is_err(), "cut to {length}");
+        assert!(verify(&good.slice(..length), |_| {}).is_err(), "truncated to {length}");
     }
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn errors_describe_the_corruption() {
     let good = object(&words(40, 20), Compression::None);
     let said = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut bad = good.to_vec();
         change(&mut bad);
         verify(&Bytes::from(bad), |_| {}).unwrap_err().to_string()
     };
-    assert_eq!(said(&|bad| bad.clear()), "this is no ledger of weir's: it is shorter than any");
-    assert_eq!(said(&|bad| bad[0] = b'X'), "this is no ledger of weir's: it does not begin with WEIRLDGR");
+    assert_eq!(said(&|bad| bad.clear()), "not a weir ledger object: it is too short");
+    assert_eq!(said(&|bad| bad[0] = b'X'), "not a weir ledger object: it does not begin with WEIRLDGR");
     assert_eq!(
         said(&|bad| bad.truncate(good.len() - 1)),
-        "this is no ledger of weir's: it does not end with WEIREND1 (is it whole?)"
+        "not a weir ledger object: it does not end with WEIREND1 (is it truncated?)"
     );
     let tail = good.len() - 48;
-    assert_eq!(said(&|bad| bad[tail + 32] = 9), "object has layout 9, this weir reads layout 1");
+    assert_eq!(said(&|bad| bad[tail + 32] = 9), "object has format version 9, but this weir reads version 1");
     assert_eq!(
         said(&|bad| bad[100] ^= 1),
-        "object is damaged at byte 16: the checksum of a block is not that of its bytes"
+        "object is damaged at byte 16: block checksum mismatch"
     );
     let index = format!(
         "object is damaged at byte {}: ",
@@ -202,12 +202,12 @@ fn what_is_wrong_is_named() {
     );
     assert_eq!(
         said(&|bad| bad[tail - 1] ^= 1),
-        format!("{index}the checksum of the index is not that of its bytes")
+        format!("{index}index checksum mismatch")
     );
 }
 
 #[test]
-fn compressions_have_names() {
+fn compression_names_round_trip() {
     for (text, compression) in [
         ("none", Compression::None),
         ("lz4", Compression::Lz4),
@@ -219,15 +219,15 @@ fn compressions_have_names() {
     }
     for text in ["", "gzip", "zstd:0", "zstd:20", "zstd:", "ZSTD"] {
         let error = text.parse::<Compression>().unwrap_err();
-        assert!(error.starts_with(&format!("{text:?} is no compression; expected \"none\"")), "{error}");
+        assert!(error.starts_with(&format!("unknown compression {text:?}; expected \"none\"")), "{error}");
     }
 }
 
 #[test]
-fn a_name_that_no_topic_has_is_refused() {
+fn overlong_topic_name_is_rejected() {
     let head = Head { name: "x".repeat(65_537), ..head() };
     let error = Writer::new(Vec::new(), head, Compression::None).err().unwrap();
-    assert_eq!(error.to_string(), "a topic's name has 65537 bytes, an object takes 65536");
+    assert_eq!(error.to_string(), "the topic name has 65537 bytes, but the limit in an object is 65536");
 }
 
 fn entries() -> impl Strategy<Value = Vec<(u32, Vec<u8>)>> {
@@ -241,7 +241,7 @@ fn entries() -> impl Strategy<Value = Vec<(u32, Vec<u8>)>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
     #[test]
-    fn what_is_written_is_read(
+    fn entries_round_trip(
         entries in entries(),
         compression in prop_oneof![Just(Compression::None), Just(Compression::Lz4), (1..4).prop_map(Compression::Zstd)],
         from in 0_u64..70, count in 0_usize..70, bytes in 0_usize..300_000,

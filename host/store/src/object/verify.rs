@@ -1,4 +1,4 @@
-//! Whether all of an object is as it was written.
+//! Integrity check of a whole object.
 
 use std::{iter, thread};
 
@@ -9,23 +9,23 @@ use super::reader::{Index, Plan, Source, check_begin, read};
 use crate::aside::mapped;
 use crate::entries::Counts;
 
-/// What is read at a time, in bytes as they are stored; a larger block is read alone.
+/// Stored bytes per read. A larger block is read on its own.
 const STEP_BYTES: usize = 4 << 20;
 
-/// An object that is whole.
+/// Result of a successful verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// What it says of itself.
+    /// The object's index.
     pub index: Index,
-    /// Bytes that its blocks unpack to; with the entries' heads.
+    /// Total uncompressed size of the blocks, including entry headers.
     pub unpacked_bytes: u64,
 }
 
-/// Reads all of an object and compares every checksum and every count. `progress` is told up to which
-/// byte it is whole, after each block.
+/// Reads a whole object and checks every checksum and count. After each block, calls `progress` with the
+/// offset verified so far.
 ///
 /// # Errors
-/// What is wrong with it, and where.
+/// Returns the problem and its offset.
 pub fn verify(source: &(impl Source + Sync), mut progress: impl FnMut(u64)) -> Result<Verified, ObjectError> {
     let index = Index::open(source)?;
     check_begin(source)?;
@@ -45,13 +45,13 @@ pub fn verify(source: &(impl Source + Sync), mut progress: impl FnMut(u64)) -> R
     })?;
     let holds = index.head().holds;
     if seen != holds {
-        return Err(ObjectError::damaged(0, format!("it was to hold {holds:?} and holds {seen:?}")));
+        return Err(ObjectError::damaged(0, format!("expected the object to contain {holds:?}, but it contains {seen:?}")));
     }
     let unpacked_bytes = seen.bytes + seen.entries * super::reader::ENTRY_OVERHEAD_BYTES as u64;
     Ok(Verified { index, unpacked_bytes })
 }
 
-/// As [`verify`], without unpacking anything: whether every byte is there as it was written.
+/// Like [`verify`], but checks only the checksums and the index, without decompressing.
 pub(crate) fn verify_checksums(
     source: &impl Source,
     mut progress: impl FnMut(u64),
@@ -66,13 +66,13 @@ pub(crate) fn verify_checksums(
     Ok(index)
 }
 
-/// Each block, with the bytes that were read with it.
+/// Iterates over the blocks, each with the buffer of the read that covered it.
 fn blocks(index: &Index, source: &impl Source) -> impl Iterator<Item = Result<(Plan, Bytes), ObjectError>> {
     let mut next = 0;
     let steps = iter::from_fn(move || {
         let plan = index.plan(next, usize::MAX, STEP_BYTES)?;
         let read = read(source, plan.bytes.clone());
-        // Nothing more is asked of a store that failed.
+        // Stop reading after the first error.
         next = if read.is_ok() { index.in_front_of(plan.blocks.end).entries } else { u64::MAX };
         Some((plan, read))
     });

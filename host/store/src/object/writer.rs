@@ -1,4 +1,4 @@
-//! Entries → object, in one pass.
+//! Single-pass object writer.
 
 use std::io::Write;
 
@@ -7,11 +7,11 @@ use super::format::{self, BLOCK_HEAD_BYTES, BlockHead, BlockInfo, ENTRY_HEAD_BYT
 use super::{MAX_UNPACKED_BYTES, ObjectError};
 use crate::entries::Counts;
 
-/// A block is closed once it has so many bytes. Packing one, or reading one entry, takes the time of all of them, and whoever
-/// waits for that processor waits as long; LZ4 looks no further back than that.
+/// Size at which a block is closed. Compressing a block or reading one entry processes the whole block and
+/// occupies a CPU for that time. LZ4's window is no larger than this either.
 pub const BLOCK_BYTES: usize = 64 * 1024;
 
-/// Writes an object. Holds one block in memory, and the index: 36 bytes a block.
+/// Writes an object. It holds one block in memory, plus 36 bytes of index per block.
 pub struct Writer<W> {
     out: W,
     at: u64,
@@ -21,46 +21,46 @@ pub struct Writer<W> {
     open: Block,
 }
 
-/// What has been written.
+/// Summary of a finished object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Bytes of the object.
+    /// Size of the object in bytes.
     pub object_bytes: u64,
-    /// What is in it.
+    /// Counts of the entries in the object.
     pub holds: Counts,
 }
 
-/// Entries that are packed together.
+/// Entries that are compressed together.
 #[derive(Default)]
 pub(crate) struct Block {
     bytes: Vec<u8>,
-    /// What the ledger holds in front of them …
+    /// The ledger's counts before this block.
     before: Counts,
-    /// … and with them.
+    /// The ledger's counts including this block.
     holds: Counts,
 }
 
-/// A block as it is written.
+/// An encoded block, ready to be written.
 pub(crate) struct Packed {
     head: [u8; BLOCK_HEAD_BYTES],
     stored: Vec<u8>,
-    /// As [`Block`] has them.
+    /// The same counts as in [`Block`].
     before: Counts,
     pub(crate) holds: Counts,
 }
 
 impl Block {
-    /// One that is empty, behind so much.
+    /// Creates an empty block, given the ledger's counts before it.
     pub(crate) fn behind(before: Counts) -> Self {
         Self { bytes: Vec::with_capacity(BLOCK_BYTES), before, holds: before }
     }
 
-    /// Whether an entry of so many bytes goes into a block that unpacks to so many, and not into the next.
+    /// Returns whether an entry of `entry` bytes fits into a block that already has `uncompressed` bytes.
     pub(crate) fn takes(unpacked: usize, entry: usize) -> bool {
         unpacked == 0 || unpacked + ENTRY_HEAD_BYTES + entry <= BLOCK_BYTES
     }
 
-    /// Adds the next entry.
+    /// Appends an entry.
     pub(crate) fn push(&mut self, messages: u32, bytes: &[u8]) -> Result<(), ObjectError> {
         let limit = MAX_UNPACKED_BYTES - ENTRY_HEAD_BYTES;
         let Some(length) = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= limit) else {
@@ -74,14 +74,15 @@ impl Block {
         Ok(())
     }
 
-    /// Takes most of an object's time, and nothing of other blocks: several may be packed at once.
+    /// Compresses the block. This is the most expensive step, and it is independent of other blocks, so it
+    /// can run in parallel.
     pub(crate) fn pack(self, compression: Compression) -> Result<Packed, ObjectError> {
         let Self { bytes, before, holds } = self;
         let (unpacked, entries) = (short(bytes.len()), holds.entries - before.entries);
         let (codec, stored) = codec::pack(bytes, compression)?;
         let head = BlockHead {
             first_entry: before.entries,
-            entries: u32::try_from(entries).expect("each has a head, and all fit into a block"),
+            entries: u32::try_from(entries).expect("the entry count is bounded by the block size"),
             codec,
             unpacked,
             stored: short(stored.len()),
@@ -91,18 +92,18 @@ impl Block {
 }
 
 fn short(length: usize) -> u32 {
-    u32::try_from(length).expect("a block has at most MAX_UNPACKED_BYTES")
+    u32::try_from(length).expect("a block has at most MAX_UNCOMPRESSED_BYTES")
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins the object of a ledger. What `head` says of what it holds is counted anew.
+    /// Starts the object for a ledger. The `contents` of `metadata` are ignored and recomputed.
     ///
     /// # Errors
-    /// When `out` cannot be written, or the topic's name is longer than 64 KiB.
+    /// Fails if `out` cannot be written or the topic name is longer than 64 KiB.
     pub fn new(mut out: W, head: Head, compression: Compression) -> Result<Self, ObjectError> {
         let bytes = head.name.len();
         if bytes > MAX_NAME_BYTES {
-            return Err(ObjectError::TooLarge { what: "a topic's name", bytes, limit: MAX_NAME_BYTES });
+            return Err(ObjectError::TooLarge { what: "the topic name", bytes, limit: MAX_NAME_BYTES });
         }
         let prelude = format::prelude();
         out.write_all(&prelude)?;
@@ -116,10 +117,10 @@ impl<W: Write> Writer<W> {
         })
     }
 
-    /// Adds the next entry: its number of messages and the producer's bytes.
+    /// Appends an entry with its message count and payload.
     ///
     /// # Errors
-    /// When `out` cannot be written, or the entry is larger than an object takes.
+    /// Fails if `out` cannot be written or the entry exceeds the size limit.
     pub fn push(&mut self, messages: u32, bytes: &[u8]) -> Result<(), ObjectError> {
         if !Block::takes(self.open.bytes.len(), bytes.len()) {
             self.close_block()?;
@@ -127,10 +128,10 @@ impl<W: Write> Writer<W> {
         self.open.push(messages, bytes)
     }
 
-    /// Writes the rest. Gives back `out`, which is not flushed.
+    /// Writes the last block, the index and the tail. Returns `out` without flushing it.
     ///
     /// # Errors
-    /// When `out` cannot be written.
+    /// Fails if `out` cannot be written.
     pub fn finish(mut self) -> Result<(W, Written), ObjectError> {
         if !self.open.bytes.is_empty() {
             self.close_block()?;
@@ -141,7 +142,7 @@ impl<W: Write> Writer<W> {
         Ok((self.out, written))
     }
 
-    /// What has been written so far, for whoever passes it on and empties it.
+    /// Returns the output, so that the caller can drain what has been written so far.
     pub fn out(&mut self) -> &mut W {
         &mut self.out
     }
@@ -152,7 +153,7 @@ impl<W: Write> Writer<W> {
         self.append(&packed)
     }
 
-    /// Adds the next block, for whoever has them packed himself.
+    /// Appends a block that the caller has already compressed.
     pub(crate) fn append(&mut self, block: &Packed) -> Result<(), ObjectError> {
         self.out.write_all(&block.head)?;
         self.out.write_all(&block.stored)?;

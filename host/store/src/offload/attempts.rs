@@ -1,10 +1,11 @@
-//! Which objects were written from this data folder.
+//! Offload attempt IDs, which track the objects written from this data directory.
 //!
-//! A copy of the folder, a backup say, has the same place for its objects, and knows nothing of those that the original has
-//! written since: they may be all there is of their ledgers. So the number of an attempt says which process made it, and the
-//! how manieth it was; that is written down before the object is begun, and only such objects are ever taken for orphans.
+//! A copy of the directory, such as a backup, uses the same object store location but does not know the
+//! objects that the original has written since. Those may be the only copy of their ledgers. An attempt ID
+//! therefore consists of a random per-process prefix and a sequence number. It is persisted before the upload
+//! starts, and only objects with a persisted attempt ID are ever treated as orphans.
 //!
-//! Growth: one counter for each start after which something is offloaded.
+//! Storage grows by one counter for each run of weir that offloads a ledger.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,13 +16,13 @@ use crate::disk::{Disk, Durability};
 use crate::entries::TopicId;
 use crate::store::StoreError;
 
-/// The lower bits of an attempt count; the others are drawn at the start.
+/// The low bits of an attempt ID are a sequence number. The high bits are chosen randomly at startup.
 const COUNTING_BITS: u32 = 32;
 
-/// The attempts of this process.
+/// Allocator of this process's attempt IDs.
 pub(super) struct Attempts {
     next: AtomicU64,
-    /// The highest that is written down. Held while that is done, before the disk's own lock.
+    /// The highest persisted attempt ID. Held while persisting, and locked before the disk's own lock.
     noted: Mutex<u64>,
 }
 
@@ -30,12 +31,12 @@ impl Attempts {
         Ok(Self { next: AtomicU64::new(random()? << COUNTING_BITS), noted: Mutex::default() })
     }
 
-    /// A name that no object has had.
+    /// Returns an object ID that has never been used.
     pub(super) fn next(&self, topic: TopicId, ledger: u64) -> ObjectId {
         ObjectId { topic, ledger, attempt: self.next.fetch_add(1, Ordering::Relaxed) }
     }
 
-    /// Writes down that an object is ours, and that nothing needs it yet.
+    /// Durably records that an object belongs to this store and that no ledger references it yet.
     pub(super) fn begin(&self, disk: &Disk, object: ObjectId) -> Result<(), StoreError> {
         let mut noted = self.noted.lock();
         *noted = object.attempt.max(*noted);
@@ -47,7 +48,7 @@ impl Attempts {
     }
 }
 
-/// Whether an object was [begun](Attempts::begin) here.
+/// Returns whether [`Attempts::begin`] was called for this object in this data directory.
 pub(super) fn is_ours(disk: &Disk, object: ObjectId) -> Result<bool, StoreError> {
     Ok(object.attempt < disk.read(|engine| engine.counter(&counter(object)))?)
 }

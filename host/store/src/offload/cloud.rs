@@ -1,7 +1,7 @@
-//! Objects in S3, GCS or Azure, by `object_store`.
+//! Cloud backend for S3, GCS and Azure, based on `object_store`.
 //!
-//! What is asked of it runs on two threads of its own, so it may be called from any thread, and waits there. It does not
-//! list what was begun in parts; see `unfinished`.
+//! Requests run on two dedicated threads, so the blocking methods can be called from any thread.
+//! `object_store` cannot list incomplete multipart uploads; see `incomplete_uploads`.
 
 mod options;
 mod requests;
@@ -31,33 +31,33 @@ use crate::traffic::Traffic;
 use options::Options;
 use requests::{Requests, retry_config};
 
-/// Threads that talk to the store.
+/// Number of threads for object store requests.
 const THREADS: usize = 2;
 
-/// Names that are listed at a time.
+/// Number of names listed per page.
 const PAGE: usize = 1000;
 
-/// What is given to the system at a time.
+/// Size of each buffer that is passed to the kernel for sending.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// The least that a part of an object has. Clouds take 10,000 parts of at least 5 MiB.
+/// Minimum part size of a multipart upload. The providers allow 10,000 parts of at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
 const MAX_PARTS: u64 = 9_000;
 
-/// Parts that are on their way at a time, beside the one that gathers.
+/// Maximum number of parts in flight, in addition to the one being filled.
 const PARTS_ON_THEIR_WAY: usize = 3;
 
 pub(super) struct Cloud {
     store: Arc<dyn ObjectStore>,
-    /// The same, for objects that go in parts.
+    /// The same client, for multipart uploads.
     parts: Arc<dyn MultipartStore>,
-    /// The same, for requests that it does not make itself.
+    /// The same client, for signing requests that `object_store` cannot make.
     signer: Arc<dyn Signer>,
-    /// Whether what was begun in parts stays until it is given up.
+    /// Whether the provider retains incomplete multipart uploads until they are aborted.
     keeps_parts: bool,
     requests: Requests,
     folder: Path,
-    /// There until it is dropped.
+    /// `Some` until the backend is dropped.
     runtime: Option<Runtime>,
 }
 
@@ -76,12 +76,12 @@ impl Cloud {
         let settings: Vec<(String, &str)> = unsigned.into_iter().chain(settings).collect();
         let options = Options::of(address, variables)?;
         let requests = Requests::new(options, Arc::clone(traffic)).map_err(|error| error.to_string())?;
-        /// The same steps on three types that share no trait.
+        /// The three builder types need the same calls but share no trait.
         macro_rules! build {
             ($builder:ty) => {{
                 let mut builder = <$builder>::new().with_url(address.to_string());
                 for (name, value) in &settings {
-                    // Variables of other tools have names of their own.
+                    // Ignore variables that `object_store` does not know.
                     if let Ok(key) = name.parse() {
                         builder = builder.with_config(key, *value);
                     }
@@ -101,7 +101,7 @@ impl Cloud {
             Kind::S3 { folder } => (build!(AmazonS3Builder), folder),
             Kind::Google { folder } => (build!(GoogleCloudStorageBuilder), folder),
             Kind::Azure { folder } => (build!(MicrosoftAzureBuilder), folder),
-            Kind::Folder(path) => return Err(format!("{} is a folder, and no cloud", path.display())),
+            Kind::Folder(path) => return Err(format!("{} is a directory, not a cloud address", path.display())),
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
@@ -113,7 +113,7 @@ impl Cloud {
             store,
             parts,
             signer,
-            // Azure drops them after a week.
+            // Azure discards incomplete uploads after a week.
             keeps_parts: !matches!(address.kind, Kind::Azure { .. }),
             requests,
             folder: Path::parse(folder).map_err(|error| error.to_string())?.join(own),
@@ -122,14 +122,14 @@ impl Cloud {
     }
 
     fn runtime(&self) -> &Runtime {
-        self.runtime.as_ref().expect("it is there until the place is dropped")
+        self.runtime.as_ref().expect("the runtime exists until the backend is dropped")
     }
 
     fn path(&self, name: &str) -> Path {
         self.folder.clone().join(name)
     }
 
-    /// Runs something on the threads of this place, and waits for it.
+    /// Runs `work` on this backend's threads and blocks until it completes.
     fn wait<T: Send + 'static>(
         &self,
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
@@ -137,7 +137,7 @@ impl Cloud {
         self.run(work)?.map_err(|error| in_words(&error))
     }
 
-    /// As [`wait`](Self::wait), for a request about an object or upload that may not exist.
+    /// Like [`wait`](Self::wait), for a request about an object or upload that may not exist.
     fn wait_for_object<T: Send + 'static>(
         &self,
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
@@ -155,15 +155,15 @@ impl Cloud {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, PlaceError> {
         let (answer, answered) = crossbeam_channel::bounded(1);
-        // Who asked waits below.
+        // The receiver stays alive because the caller blocks on it below.
         self.runtime().spawn(async move { drop(answer.send(work.await)) });
-        answered.recv().map_err(|_panicked| PlaceError::Failed("the request was given up".to_owned()))
+        answered.recv().map_err(|_panicked| PlaceError::Failed("the request was aborted".to_owned()))
     }
 }
 
 impl Drop for Cloud {
     fn drop(&mut self) {
-        // Whoever drops it may be where nobody may wait.
+        // The backend may be dropped in an async context, where blocking is not allowed.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -175,7 +175,7 @@ impl Keeps for Cloud {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         let length = self.wait_for_object(async move { store.head(&path).await.map(|found| found.size) });
         if matches!(length, Err(PlaceError::Missing(_))) {
-            // A response to HEAD has no body that would say whether the object or the bucket is missing.
+            // A response to HEAD has no body that would show whether the object or the bucket is missing.
             self.read(name, 0..1)?;
         }
         length
@@ -233,7 +233,7 @@ impl Keeps for Cloud {
     fn give_up(&self, name: &str, upload: &str) -> Result<(), PlaceError> {
         let (store, path, upload) = (Arc::clone(&self.parts), self.path(name), upload.to_owned());
         match self.wait_for_object(async move { store.abort_multipart(&path, &upload).await }) {
-            // It came to its end, or was given up before.
+            // The upload has already been completed or aborted.
             Err(PlaceError::Missing(_)) => Ok(()),
             other => other,
         }
@@ -247,18 +247,19 @@ impl Keeps for Cloud {
     }
 }
 
-/// Takes an object's bytes. Holds four parts in memory; an object of one part is sent as a whole.
+/// Writer for one object. It holds up to four parts in memory. An object that fits in one part is sent in a
+/// single request.
 struct Upload<'a> {
     cloud: &'a Cloud,
     path: Path,
     note: Note<'a>,
     part_bytes: usize,
     part: Vec<u8>,
-    /// Once there is more than one part.
+    /// Set once the object needs more than one part.
     parts: Option<Parts>,
 }
 
-/// Those that were sent.
+/// State of a multipart upload.
 struct Parts {
     upload: MultipartId,
     under_way: JoinSet<object_store::Result<(usize, PartId)>>,
@@ -267,7 +268,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Waits until at most so many are on their way.
+    /// Waits until at most `in_flight` parts are in flight.
     async fn until(&mut self, under_way: usize) -> object_store::Result<()> {
         while self.under_way.len() > under_way
             && let Some(sent) = self.under_way.join_next().await
@@ -310,7 +311,7 @@ impl Upload<'_> {
 impl Write for Upload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = &bytes[..bytes.len().min(self.part_bytes - self.part.len())];
-        // All at once: growing would copy megabytes.
+        // Reserve the whole part at once, because growing the buffer would copy megabytes.
         self.part.reserve_exact(self.part_bytes - self.part.len());
         self.part.extend_from_slice(taken);
         if self.part.len() == self.part_bytes {
@@ -344,21 +345,22 @@ impl Unfinished for Upload<'_> {
     }
 }
 
-/// What is to be sent, in pieces as the system is to take them. Given megabytes at once it copies them all before it looks
-/// who else wants the processor: an append would wait for milliseconds.
+/// Splits a payload into small buffers. Given megabytes at once, the kernel copies them all before it
+/// reschedules, which would delay an append by milliseconds.
 fn in_pieces(mut bytes: Bytes) -> PutPayload {
     iter::from_fn(|| (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(PIECE_BYTES)))).collect()
 }
 
-/// A cloud's error, short, and without what servers repeat of a request: keys and signatures among it.
+/// Converts a provider error to a short message. It omits the request details that servers echo, which
+/// include keys and signatures.
 fn in_words(error: &object_store::Error) -> PlaceError {
-    /// A page of HTML says no more in a megabyte.
+    /// Limit for each part of the message. A response can be a large HTML page.
     const MOST: usize = 400;
     let whole = error.to_string();
     let (head, body) = whole.split_at(whole.find(['<', '\n']).unwrap_or(whole.len()));
     let said: Vec<&str> = ["Code", "Message"].into_iter().filter_map(|name| part(body, name)).collect();
     let [head, said] = [head, &said.join(": ")].map(|text| text[..text.floor_char_boundary(MOST)].to_owned());
-    let cause = if is_missing_bucket(body) { "there is no such bucket or container: " } else { "" };
+    let cause = if is_missing_bucket(body) { "the bucket or container does not exist: " } else { "" };
     PlaceError::Failed(format!("{cause}{head}{said}").trim_end_matches([' ', ':']).to_owned())
 }
 
@@ -367,7 +369,7 @@ fn is_missing_bucket(response: &str) -> bool {
     matches!(part(response, "Code"), Some("NoSuchBucket" | "ContainerNotFound"))
 }
 
-/// What stands in the first element of this name.
+/// Returns the content of the first XML element with this name.
 fn part<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(part, _)| part)
@@ -378,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_server_repeats_of_a_request_is_left_out() {
+    fn errors_omit_echoed_request_details() {
         let said = "Server returned non-2xx status code: 403 Forbidden: <?xml version=\"1.0\"?>\n<Error>\
                     <Code>SignatureDoesNotMatch</Code><Message>No.</Message><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
         let error = object_store::Error::Generic { store: "S3", source: said.into() };

@@ -1,4 +1,5 @@
-//! A closed ledger → its object, checked → its row; and, later, dropping what local disk has of it.
+//! Ledger upload: writes a closed ledger to an object, verifies the object and records it. Later, drops the
+//! ledger's local copy.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -18,31 +19,32 @@ use crate::object::{Compression, Head, Writer, verify};
 use crate::store::StoreError;
 use crate::traffic::{Traffic, Turns};
 
-/// What an object is to be.
+/// Expected properties of an object that is being verified.
 struct Expected {
     object: ObjectId,
-    /// Of its ledger.
+    /// Row of the object's ledger.
     row: Row,
     object_bytes: u64,
 }
 
-/// How closely it is looked at.
+/// How thoroughly an object is verified.
 #[derive(Clone, Copy)]
 enum Depth {
-    /// Whether the store has kept what it was given: enough as long as local disk has the ledger, too.
+    /// Checks that the object store has stored the bytes it was sent. This is enough while the local copy
+    /// exists.
     Checksums,
-    /// And whether that unpacks to the ledger's entries.
+    /// Also checks that the blocks decompress to the ledger's entries.
     Entries,
 }
 
-/// Takes an object off those that are under way, however writing it ends.
+/// Registers an object as being uploaded, and unregisters it on drop.
 struct UnderWay<'a> {
     objects: &'a Objects,
     object: ObjectId,
 }
 
 impl<'a> UnderWay<'a> {
-    /// `None` if the ledger is being offloaded already.
+    /// Returns `None` if the ledger is already being offloaded.
     fn begin(objects: &'a Objects, object: ObjectId) -> Option<Self> {
         let mut all = objects.under_way.lock();
         if all.iter().any(|one| (one.topic, one.ledger) == (object.topic, object.ledger)) {
@@ -60,13 +62,16 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Offload {
-    /// Offloads one closed ledger: writes its object, reads that back, compares every checksum, and notes
-    /// it. From then on the ledger may be read from there; what local disk has of it stays. `name` is the topic's, for
-    /// people who find the object. `told` hears how many of the ledger's bytes are done, and gives it up by saying no.
+    /// Offloads one closed ledger: writes its object, reads it back, verifies every checksum and records it.
+    /// From then on, the ledger can be read from the object store. The local copy is retained.
+    ///
+    /// `name` is the topic name, which is stored in the object for information. `progress` receives the
+    /// number of ledger bytes processed, and cancels the offload by returning false.
     ///
     /// # Errors
-    /// [`StoreError::CannotOffload`] when the ledger is not there, open, empty, offloaded, or being offloaded;
-    /// otherwise what failed. Nothing has changed then, and the object goes with the next [`clean`](Self::clean).
+    /// Returns [`StoreError::CannotOffload`] if the ledger is missing, open, empty, already offloaded or
+    /// being offloaded. Otherwise returns the underlying failure. The ledger is then unchanged, and the next
+    /// [`delete_pending`](Self::delete_pending) deletes the object.
     pub fn offload(
         &self,
         topic: TopicId,
@@ -77,11 +82,12 @@ impl Offload {
         self.write_object(topic, ledger, name, None, told)
     }
 
-    /// Offloads a ledger anew whose object was [not kept](StoreError::NotKept). Until the new one is recorded, the old one is
-    /// the ledger's: what was wrong may have been the store's answer.
+    /// Offloads a ledger again after its object [failed verification](StoreError::VerificationFailed). The
+    /// old object stays in use until the new one is recorded, because the fault may have been in the object
+    /// store's response only.
     ///
     /// # Errors
-    /// As [`offload`](Self::offload).
+    /// See [`offload`](Self::offload).
     pub fn offload_again(
         &self,
         topic: TopicId,
@@ -105,8 +111,8 @@ impl Offload {
         let objects = self.objects()?;
         let object = objects.attempts.next(topic, ledger);
         let refuse = |why| StoreError::CannotOffload { ledger, why };
-        let under_way = UnderWay::begin(objects, object).ok_or(refuse("is being offloaded already"))?;
-        // Behind that: another one may have come to its end just now.
+        let under_way = UnderWay::begin(objects, object).ok_or(refuse("is already being offloaded"))?;
+        // Check only after registering, because another offload may just have finished.
         let row = self.closed(topic, ledger, in_place_of)?;
         let disk = &self.log.disk;
         objects.attempts.begin(disk, object)?;
@@ -123,8 +129,8 @@ impl Offload {
         disk.pass(Step::Checked)?;
         let offloaded =
             self.log.on_writer(move |writer| writer.offloaded(object, object_bytes, in_place_of))?;
-        let offloaded = offloaded.ok_or(refuse("was deleted, or offloaded by another, meanwhile"))?;
-        // Not before: until then it is one to be deleted.
+        let offloaded = offloaded.ok_or(refuse("was deleted or offloaded concurrently"))?;
+        // Release the guard only now: until it was recorded, the object was a pending deletion.
         drop(under_way);
         disk.pass(Step::Recorded)?;
         Ok(offloaded)
@@ -141,21 +147,22 @@ impl Offload {
             Ok((rows::ledger(engine, &at, topic, ledger)?, rows::object(engine, topic, ledger)?))
         })?;
         match row {
-            None => refuse("is not there"),
-            Some(_) if object.map(|object| object.attempt) != in_place_of => refuse("is offloaded already"),
+            None => refuse("does not exist"),
+            Some(_) if object.map(|object| object.attempt) != in_place_of => refuse("is already offloaded"),
             Some(row) if row.closed_at.is_none() => refuse("is open"),
             Some(row) if row.holds.entries == 0 => refuse("is empty"),
             Some(row) => Ok(row),
         }
     }
 
-    /// Drops what local disk has of an offloaded ledger, for good; before, its object is read back once more, as it may have
-    /// lain there for hours, and this time unpacked.
-    /// Takes steps, and gives back whether it came to the end: if it did not, the next call goes on.
+    /// Permanently deletes the local copy of an offloaded ledger. The object may have been stored for hours,
+    /// so it is first read back again, this time with decompression. Works in steps and returns whether it
+    /// completed. If it did not, the next call resumes.
     ///
     /// # Errors
-    /// [`StoreError::NotKept`] when the object is not what it was, and nothing was dropped: the ledger has to be
-    /// [offloaded again](Self::offload_again). When the object store does not answer, or the disk cannot be written.
+    /// Returns [`StoreError::VerificationFailed`] if the object is missing or corrupt. Nothing is deleted in
+    /// that case, and the ledger must be [offloaded again](Self::offload_again). Also fails if the object
+    /// store is unreachable or the disk cannot be written.
     pub fn drop_local(
         &self,
         topic: TopicId,
@@ -176,13 +183,13 @@ impl Offload {
             let (objects, mut turns) = (self.objects()?, self.log.traffic().turns());
             let written = Expected { object, row: holds, object_bytes: row.object_bytes };
             let checked = aside(|| check(objects, &written, Depth::Entries, &mut turns, go_on, &|_| ()))?;
-            // Given up, or deleted meanwhile.
+            // The call was cancelled, or the ledger was deleted in the meantime.
             if !go_on() || disk.read(|engine| rows::object(engine, topic, ledger))? != Some(row) {
                 return Ok(false);
             }
             checked?;
             if !self.log.on_writer(move |writer| writer.local(object, Local::Going))? {
-                // It is not offloaded any more: what lies here may be all there is.
+                // The ledger is no longer offloaded, so the local copy may be the only one.
                 return Ok(false);
             }
             disk.pass(Step::Hidden)?;
@@ -200,7 +207,7 @@ impl Offload {
     }
 }
 
-/// Writes the object; gives back its length.
+/// Uploads the object and returns its size.
 fn write(
     disk: &Disk,
     objects: &Objects,
@@ -240,7 +247,7 @@ fn write(
         Ok::<_, StoreError>(writer.finish()?)
     })?;
     if written.holds != row.holds {
-        let what = format!("ledger {ledger} was to hold {:?} and holds {:?}", row.holds, written.holds);
+        let what = format!("expected ledger {ledger} to contain {:?}, but it contains {:?}", row.holds, written.holds);
         return Err(StoreError::Damaged(what.into()));
     }
     unfinished.finish()?;
@@ -258,24 +265,24 @@ fn pack(
     Ok(block.pack(compression)?)
 }
 
-/// What the ledger holds in front of a block, and the block's entries.
+/// The ledger's counts before a block, and the block's entries.
 type Unpacked = Result<(Counts, Vec<StoredEntry>), StoreError>;
 
 fn bytes_of(block: &Unpacked) -> usize {
     block.as_ref().map_or(0, |(_, entries)| entries.iter().map(|entry| entry.bytes.len()).sum())
 }
 
-/// The entries of a ledger on disk, as many at a time as go into a block, and what the ledger holds in front of them.
+/// Iterator that reads a ledger from local disk and groups its entries into blocks.
 struct Blocks<'a> {
     traffic: &'a Traffic,
     disk: &'a Disk,
     topic: TopicId,
     ledger: u64,
-    /// How many it is to hold.
+    /// Expected number of entries in the ledger.
     entries: u64,
-    /// What was taken …
+    /// Counts of the entries already assigned to blocks.
     before: Counts,
-    /// … and what was read behind that.
+    /// Entries that have been read but not yet assigned.
     ready: VecDeque<StoredEntry>,
 }
 
@@ -304,7 +311,7 @@ impl Blocks<'_> {
         Ok((before, entries))
     }
 
-    /// Nothing waits while the engine is held.
+    /// Reads a limited amount into the buffer, so that nothing blocks while the engine lock is held.
     fn read(&mut self) -> Result<(), StoreError> {
         let piece_bytes = self.traffic.piece_bytes();
         let Self { topic, ledger, before: Counts { entries: next, .. }, .. } = *self;
@@ -328,18 +335,19 @@ impl Blocks<'_> {
         })?;
         if self.ready.is_empty() {
             let what =
-                format!("ledger {ledger} was to hold {} entries, number {next} is missing", self.entries);
+                format!("ledger {ledger} should contain {} entries, but entry {next} is missing", self.entries);
             return Err(StoreError::Damaged(what.into()));
         }
         Ok(())
     }
 }
 
-/// Reads an object back, all of it; `told` hears how many of the ledger's bytes are done, and `go_on` is asked before each
-/// read.
+/// Reads back and verifies a whole object. `progress` receives the number of ledger bytes verified, and
+/// `should_continue` is called before each read.
 ///
 /// # Errors
-/// [`StoreError::NotKept`] when it is not what was written; when the store does not answer.
+/// Returns [`StoreError::VerificationFailed`] if the object is missing or differs from what was written. Also
+/// fails if the object store is unreachable.
 fn check(
     objects: &Objects,
     &Expected { object, row, object_bytes }: &Expected,
@@ -365,13 +373,13 @@ fn check(
     };
     match index.map_err(StoreError::from) {
         Err(StoreError::Damaged(what)) => not_kept(what.to_string()),
-        Err(StoreError::Objects(PlaceError::Missing(_))) => not_kept("it is not there".to_owned()),
+        Err(StoreError::Objects(PlaceError::Missing(_))) => not_kept("it is missing".to_owned()),
         Err(other) => Err(other),
         Ok(index) => {
             let same = index.object_bytes() == object_bytes
                 && index.is_of(object)
                 && (index.head().before, index.head().holds) == (row.before, row.holds);
-            if same { Ok(()) } else { not_kept("it is another object".to_owned()) }
+            if same { Ok(()) } else { not_kept("its metadata does not match the ledger".to_owned()) }
         }
     }
 }
@@ -389,8 +397,9 @@ fn head(topic: TopicId, ledger: u64, row: &Row, name: &str) -> Head {
 }
 
 impl crate::writer::Writer {
-    /// Notes that an object is its ledger's, in place of that of another attempt if there was one; `None` if the ledger is
-    /// not as it was then: deleted, say, or gone from local disk. On the writer's thread, so that nothing comes in between.
+    /// Records an object as its ledger's offloaded copy, replacing the object of attempt `replaces` if given.
+    /// Returns `None` if the ledger has changed since the upload began, for example if it was deleted or its
+    /// local copy was dropped. Runs on the writer thread, so no other change can intervene.
     pub(crate) fn offloaded(
         &mut self,
         object: ObjectId,
@@ -410,7 +419,7 @@ impl crate::writer::Writer {
         }
         let row =
             ObjectRow { attempt, object_bytes, offloaded_at: (self.placing.clock)(), local: Local::Kept };
-        // Before: a read that comes in between finds nothing, and reads from disk.
+        // Update this before the commit. A read in between finds no row and reads from disk.
         self.tiers.offloaded(topic, ledger);
         self.disk.commit(Durability::Machine, |engine, batch| {
             rows::put(engine, batch, object, &row);
@@ -423,7 +432,8 @@ impl crate::writer::Writer {
         Ok(Some(row.info()))
     }
 
-    /// Notes what is left of an offloaded ledger on disk. False if it is not offloaded so any more: then nothing is noted.
+    /// Records the state of an offloaded ledger's local copy. Returns false, and records nothing, if `object`
+    /// is no longer the ledger's object.
     pub(crate) fn local(&mut self, object: ObjectId, local: Local) -> Result<bool, StoreError> {
         self.disk.commit(Durability::Machine, |engine, batch| {
             let row = rows::object(engine, object.topic, object.ledger)?;

@@ -1,7 +1,8 @@
-//! Objects as files of a folder.
+//! File system backend, which stores objects as files in a directory.
 //!
-//! `object_store` could do this too; but what is wanted of a place here, files that are there whole or not at all, synced
-//! with their folder, written piece by piece and read by ranges on a thread that may wait, is shorter than an adapter.
+//! `object_store` has such a backend too, but a direct implementation is shorter than an adapter. The
+//! requirements are atomic file creation, syncing the directory, incremental writes, and blocking ranged
+//! reads.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -17,7 +18,7 @@ use crate::files::read_at;
 use crate::store::StoreError;
 use crate::traffic::Traffic;
 
-/// What a file's name ends with until it is whole.
+/// Suffix of a file that is still being written.
 const PART: &str = ".part";
 
 pub(super) struct Folder {
@@ -26,8 +27,8 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Opens a folder that nobody else writes to, making it if it is not there. What a crash left of files that were
-    /// being written is taken away.
+    /// Opens a directory, creating it if necessary. No other process may write to it. Removes partial files
+    /// left by a crash.
     pub(super) fn open(path: PathBuf, traffic: Arc<Traffic>) -> io::Result<Self> {
         fs::create_dir_all(&path)?;
         for file in fs::read_dir(&path)? {
@@ -35,8 +36,8 @@ impl Folder {
             if path.to_string_lossy().ends_with(PART)
                 && let Err(error) = fs::remove_file(&path)
             {
-                // A folder that cannot be written is still read.
-                tracing::warn!(path = %path.display(), %error, "an object that was never finished stays");
+                // A read-only directory is still usable for reads.
+                tracing::warn!(path = %path.display(), %error, "cannot remove a partially written object");
             }
         }
         Ok(Self { path, traffic })
@@ -60,7 +61,7 @@ impl Keeps for Folder {
     }
 
     fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, PlaceError> {
-        let length = usize::try_from(range.end - range.start).expect("a range of what fits into memory");
+        let length = usize::try_from(range.end - range.start).expect("the range fits into memory");
         let read = read_at(&self.file(name)?, range.start, length);
         read.and_then(|read| Ok(read.ok_or(io::ErrorKind::UnexpectedEof)?))
             .map_err(|error| failed(name, &error))
@@ -121,7 +122,7 @@ struct Writing<'a> {
     path: PathBuf,
     folder: &'a Path,
     traffic: &'a Traffic,
-    /// Bytes that the system was not told to write out.
+    /// Bytes written since writeback was last requested.
     waiting: usize,
     finished: bool,
 }
@@ -132,7 +133,8 @@ impl Write for Writing<'_> {
         self.waiting += written;
         if self.waiting >= self.traffic.piece_bytes() {
             self.file.flush()?;
-            // It begins to write, so that little is left for the sync at the end. Where it does not, that takes longer.
+            // This starts writeback, so that little is left for the final sync. If it has no effect, that
+            // sync only takes longer.
             let _ = fadvise(self.file.get_ref(), 0, None, Advice::DontNeed);
             self.waiting = 0;
         }
@@ -158,7 +160,7 @@ impl Unfinished for Writing<'_> {
 impl Drop for Writing<'_> {
     fn drop(&mut self) {
         if !self.finished {
-            // If it cannot be removed now, it goes when its object is deleted.
+            // If this fails, the file is removed when its object is deleted.
             let _left = fs::remove_file(&self.part);
         }
     }
@@ -169,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_there_whole_or_not_at_all() {
+    fn objects_appear_atomically() {
         let folder = tempfile::tempdir().unwrap();
         let names = |store: &Folder| {
             let mut names = Vec::new();

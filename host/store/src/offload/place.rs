@@ -1,4 +1,4 @@
-//! Where objects lie, for threads that may wait: an address, and what can be asked of any kind of store.
+//! Object store addresses, and the blocking interface that all backends implement.
 
 use std::fmt;
 use std::io::Write;
@@ -13,25 +13,26 @@ use super::folder::Folder;
 use crate::store::StoreError;
 use crate::traffic::Traffic;
 
-/// What any kind of object store can do. Every call waits for it.
+/// Operations of an object store backend. All methods block.
 pub(crate) trait Keeps: Send + Sync {
-    /// The length of an object, in bytes.
+    /// Returns the length of an object in bytes.
     fn length(&self, name: &str) -> Result<u64, PlaceError>;
 
-    /// Bytes of an object.
+    /// Reads a byte range of an object.
     fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, PlaceError>;
 
-    /// Deletes an object, or nothing if there is none.
+    /// Deletes an object. A missing object is not an error.
     fn delete(&self, name: &str) -> Result<(), PlaceError>;
 
-    /// Tells the name of each object, until `each` says that it is enough.
+    /// Calls `visit` with the name of each object, until it returns false.
     fn list(&self, each: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError>;
 
-    /// Begins an object that will have about so many bytes. It is there, whole, once it is finished; before that, and
-    /// if it never is, there is none.
+    /// Starts uploading an object of about `bytes` bytes. The object appears atomically when the upload is
+    /// finished, and does not exist before that.
     ///
-    /// A store that takes it in parts keeps those until it is told to [give them up](Self::give_up): what that needs
-    /// is given to `note` before the first is sent.
+    /// A backend that uses a multipart upload retains the parts until the upload is
+    /// [aborted](Self::abort_upload). It passes the upload ID to `on_upload_id` before it sends the first
+    /// part.
     fn begin<'a>(
         &'a self,
         name: &str,
@@ -39,54 +40,54 @@ pub(crate) trait Keeps: Send + Sync {
         note: Note<'a>,
     ) -> Result<Box<dyn Unfinished + 'a>, PlaceError>;
 
-    /// Gives up the parts of an object that was never finished; no matter if it was.
+    /// Aborts a multipart upload. An upload that has already finished is not an error.
     fn give_up(&self, name: &str, upload: &str) -> Result<(), PlaceError>;
 
-    /// Tells each object that was begun in parts and neither finished nor given up: its name, and what
-    /// [`give_up`](Self::give_up) needs.
+    /// Calls `visit` with the object name and upload ID of each multipart upload that is neither finished nor
+    /// aborted.
     fn list_unfinished(
         &self,
         each: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
     ) -> Result<(), StoreError>;
 }
 
-/// Writes down, durably, what an upload is called.
+/// Callback that durably stores the ID of a multipart upload.
 pub(crate) type Note<'a> = &'a (dyn Fn(&str) -> Result<(), StoreError> + Sync);
 
-/// An object that is being written.
+/// An upload in progress.
 pub(crate) trait Unfinished: Write + Send {
-    /// Writes the rest, durably.
+    /// Writes the remaining data and makes the object durable.
     fn finish(self: Box<Self>) -> Result<(), PlaceError>;
 }
 
-/// An object store, and the folder in it that is ours.
+/// An object store, restricted to this store's own directory in it.
 pub(crate) struct Place {
     address: Address,
     keeps: Box<dyn Keeps>,
 }
 
-/// What a store answered that did not do what it was asked.
+/// An error returned by an object store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceError {
-    /// There is no such object.
-    #[error("there is no object {0}")]
+    /// The object does not exist.
+    #[error("object {0} does not exist")]
     Missing(String),
-    /// Anything else, in the store's words.
+    /// Any other failure, with the object store's message.
     #[error("{0}")]
     Failed(String),
 }
 
-/// An address that cannot be used.
+/// An invalid or unusable object store address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{to:?} cannot be used as an object store: {reason}")]
 pub struct AddressError {
     /// The address.
     pub to: String,
-    /// What is wrong with it, and what was expected.
+    /// The problem, and what was expected.
     pub reason: String,
 }
 
-/// Where objects are to lie: a folder of this machine, or a folder in a bucket. Holds no credentials.
+/// Location for offloaded objects: a local directory or a prefix in a bucket. It contains no credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     text: String,
@@ -104,15 +105,15 @@ pub(super) enum Kind {
 impl std::str::FromStr for Address {
     type Err = AddressError;
 
-    /// `s3://bucket/folder`, `gs://bucket/folder`, `azure://container/folder`, or a folder.
+    /// Parses `s3://bucket/prefix`, `gs://bucket/prefix`, `azure://container/prefix` or a directory path.
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        // What stands before an `@` may be a secret.
+        // The text before an `@` may be a secret.
         let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
         let refuse = |reason: String| AddressError { to: shown.clone(), reason };
         let address = |kind| Self { text: text.to_owned(), kind };
         let Some((scheme, rest)) = text.split_once("://").filter(|(scheme, _)| *scheme != "file") else {
             if ["s3:", "gs:", "azure:"].iter().any(|scheme| text.starts_with(scheme)) {
-                return Err(refuse("expected scheme://bucket/folder".to_owned()));
+                return Err(refuse("expected scheme://bucket/prefix".to_owned()));
             }
             return Ok(address(Kind::Folder(text.strip_prefix("file://").unwrap_or(text).into())));
         };
@@ -123,12 +124,12 @@ impl std::str::FromStr for Address {
             "gs" => Kind::Google { folder },
             "azure" => Kind::Azure { folder },
             _ => {
-                let expected = "expected s3://, gs://, azure://, or a folder";
-                return Err(refuse(format!("{scheme}:// is not known; {expected}")));
+                let expected = "expected s3://, gs://, azure:// or a directory";
+                return Err(refuse(format!("unknown scheme {scheme}://; {expected}")));
             }
         };
         if bucket.is_empty() || rest.contains('@') {
-            let expected = "expected scheme://bucket/folder; credentials have no place there";
+            let expected = "expected scheme://bucket/prefix; credentials are not allowed in the address";
             return Err(refuse(expected.to_owned()));
         }
         Ok(address(kind))
@@ -136,7 +137,8 @@ impl std::str::FromStr for Address {
 }
 
 impl Address {
-    /// Whether what the store of this number has offloaded may lie here: a folder would have to be there.
+    /// Returns whether objects of the store with this ID can exist at this address. For a local address, the
+    /// store's directory must exist.
     pub(super) fn has_store(&self, number: u64) -> bool {
         match &self.kind {
             Kind::Folder(path) => path.join(folder_of(number)).is_dir(),
@@ -145,7 +147,8 @@ impl Address {
     }
 }
 
-/// Which place an address means with these variables: a bucket of that name may be there at another server, or account.
+/// Returns a string that identifies the location, including the endpoint or account from `variables`. A
+/// bucket with the same name can exist on another server or account.
 pub(super) fn name(address: &Address, variables: &[(String, String)]) -> String {
     let of: &[&str] = match address.kind {
         Kind::Folder(_) => &[],
@@ -159,7 +162,7 @@ pub(super) fn name(address: &Address, variables: &[(String, String)]) -> String 
         .map_or_else(|| address.to_string(), |(_, server)| format!("{address} at {server}"))
 }
 
-/// Each store has a folder of its own.
+/// Returns the name of a store's own directory.
 fn folder_of(number: u64) -> String {
     format!("{number:016x}")
 }
@@ -171,15 +174,15 @@ impl fmt::Display for Address {
 }
 
 impl Place {
-    /// Opens the store at an address, for the store of this number: its objects lie in a folder of their own there. A
-    /// local folder is made; nothing is asked of a store in the cloud yet.
+    /// Opens the object store at `address` for the store with ID `store_id`, whose objects have their own
+    /// directory there. A local directory is created; a cloud store is not contacted yet.
     ///
-    /// `variables` are those that the clouds' own tools read (`AWS_ACCESS_KEY_ID`, `AWS_REGION`, `AWS_ENDPOINT`,
-    /// `GOOGLE_APPLICATION_CREDENTIALS`, `AZURE_STORAGE_ACCOUNT_NAME`, …); a later one wins, others are passed over. A
-    /// place is written to as `traffic` leaves room.
+    /// `variables` are the environment variables of the cloud providers' own tools (`AWS_ACCESS_KEY_ID`,
+    /// `AWS_REGION`, `AWS_ENDPOINT`, `GOOGLE_APPLICATION_CREDENTIALS`, `AZURE_STORAGE_ACCOUNT_NAME`, …).
+    /// Later values take precedence, and unknown variables are ignored. Writes are paced by `throttle`.
     ///
     /// # Errors
-    /// When something is missing that the store needs.
+    /// Fails if a setting that the object store needs is missing.
     pub(super) fn open(
         address: &Address,
         number: u64,
@@ -190,7 +193,7 @@ impl Place {
         let keeps: Result<Box<dyn Keeps>, String> = match &address.kind {
             Kind::Folder(path) => Folder::open(path.join(folder), Arc::clone(traffic))
                 .map(|folder| Box::new(folder) as _)
-                .map_err(|error| format!("the folder cannot be made: {error}")),
+                .map_err(|error| format!("cannot create the directory: {error}")),
             _ => Cloud::open(address, &folder, variables, traffic).map(|cloud| Box::new(cloud) as _),
         };
         let refuse = |reason| AddressError { to: address.to_string(), reason };
@@ -207,7 +210,8 @@ impl Place {
         &self.address
     }
 
-    /// Whether the store answers: to be asked when it failed for one object, as others may be worth a try.
+    /// Returns whether the object store responds. After a failure for one object, use this to decide whether
+    /// to try others.
     pub(super) fn answers(&self) -> bool {
         matches!(self.length("none.ledger"), Ok(_) | Err(PlaceError::Missing(_)))
     }
@@ -232,18 +236,18 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_none_says_what_was_expected() {
-        refused("ftp://host/folder", "ftp:// is not known; expected s3://, gs://, azure://, or a folder");
-        refused("s3://", "expected scheme://bucket/folder");
-        refused("s3:/bucket", "expected scheme://bucket/folder");
+    fn invalid_address_reports_the_expected_form() {
+        refused("ftp://host/folder", "unknown scheme ftp://; expected s3://, gs://, azure:// or a directory");
+        refused("s3://", "expected scheme://bucket/prefix");
+        refused("s3:/bucket", "expected scheme://bucket/prefix");
         for secret in ["secret", "sec/ret"] {
             let error = format!("s3://id:{secret}@bucket/folder").parse::<Address>().unwrap_err().to_string();
-            assert!(error.contains("credentials have no place there") && !error.contains("sec"), "{error}");
+            assert!(error.contains("credentials are not allowed in the address") && !error.contains("sec"), "{error}");
         }
     }
 
     #[test]
-    fn the_clouds_need_no_more_than_their_variables() {
+    fn cloud_backends_need_only_their_variables() {
         for (to, variables) in [
             ("s3://bucket/folder", &[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")][..]),
             (

@@ -1,7 +1,7 @@
-//! Reading entries out of objects: by blocks, which are kept for a while, and ahead of whoever reads on.
+//! Reader for offloaded entries, with a block cache and prefetching for sequential reads.
 //!
-//! A block that nobody has yet is fetched once, however many ask for it: they wait for whoever fetches it. Nobody
-//! who fetches waits for another.
+//! A missing block is fetched only once; concurrent readers wait for that fetch. A thread that is fetching
+//! never waits for another fetch.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -21,30 +21,32 @@ use crate::entries::{Counts, StoredEntry};
 use crate::object::{Head, Index, ObjectError, Plan};
 use crate::store::StoreError;
 
-/// What whoever reads on gets with one request, as it is kept in memory, or as it is stored if that is more; a larger
-/// block alone. Some 50 ms pass with a request to a cloud, whatever it brings.
+/// Size of one request for a sequential reader, measured in memory or as stored, whichever is larger. A
+/// larger block is fetched on its own. A cloud request takes about 50 ms regardless of its size.
 const REQUEST_BYTES: u64 = 2 << 20;
 
-/// But no more than this part of what may be kept: what is fetched would push out what was fetched with it.
+/// A request is also limited to the cache size divided by this number, so that its blocks do not evict each
+/// other.
 const RUN_SHARE: u64 = 16;
 
-/// So many runs are there or on their way ahead of whoever reads on: one is unpacked while the next is fetched.
+/// Number of requests' worth of data that is cached or in flight ahead of a sequential reader. One is
+/// decompressed while the next is fetched.
 const RUNS_AHEAD: u64 = 3;
 
-/// Runs that are fetched ahead at one time; what is beyond that is fetched when it is asked for.
+/// Maximum number of concurrent prefetches. Beyond that, blocks are fetched on demand.
 const MAX_AHEAD: usize = 16;
 
-/// Reads that may wait for the store, or for one another, at one time: each holds a thread that others need. Who
-/// comes then is told to come again, and may wait for that without a thread ([`Reader::until_free`]).
+/// Maximum number of reads that can block on the object store or on each other, because each occupies a
+/// shared thread. Further reads are rejected and can wait asynchronously with [`OffloadReader::until_free`].
 pub(super) const MAX_WAITING: usize = 64;
 
-/// How long to wait for a block that somebody else fetches.
+/// How long to wait for a block that another thread is fetching.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What an entry takes beside its bytes.
+/// Memory used by a cached entry in addition to its payload.
 const ENTRY_COST: usize = size_of::<StoredEntry>();
 
-/// The part of an object that is kept: `None` is its index.
+/// An object and a block number, or `None` for the object's index.
 type Key = (ObjectId, Option<usize>);
 
 #[derive(Clone)]
@@ -68,34 +70,34 @@ impl Weighter<Key, Piece> for Size {
 
 type Guard<'a> = PlaceholderGuard<'a, Key, Piece, Size, DefaultHashBuilder, DefaultLifecycle<Key, Piece>>;
 
-/// Reads objects of one place.
+/// Reads objects from one backend.
 pub(crate) struct Reader {
     place: Arc<Place>,
     kept: Cache<Key, Piece, Size>,
-    /// What one request brings to whoever reads on.
+    /// Size of one request for a sequential reader.
     run_bytes: u64,
-    /// The first blocks of the runs that threads were started for. Held for moments.
+    /// The first block of each prefetch that has a thread. Held only briefly.
     ahead: Mutex<HashSet<(ObjectId, usize)>>,
-    /// For those who wait on threads that others need.
+    /// Limits the number of reads that block shared threads.
     turns: Semaphore,
-    /// Told when one of them has gone.
+    /// Notified when a permit is released.
     freed: Notify,
 }
 
 impl Reader {
-    /// Keeps up to so many bytes.
+    /// Creates a reader with a cache of `cache_bytes` bytes.
     pub(crate) fn new(place: Arc<Place>, cache_bytes: u64) -> Self {
         let blocks =
             usize::try_from(cache_bytes / crate::object::writer::BLOCK_BYTES as u64).unwrap_or(usize::MAX);
-        // One shard, or large blocks would not fit into their part of it. What is read once and in order goes
-        // through the half that is not for what is read again.
+        // Use one shard, because large blocks would not fit into a fraction of the cache. Sequential one-time
+        // reads pass through the cold half.
         let options = OptionsBuilder::new()
             .estimated_items_capacity(blocks.max(32))
             .weight_capacity(cache_bytes)
             .shards(1)
             .hot_allocation(0.5)
             .build()
-            .expect("both capacities are given");
+            .expect("both capacities are set");
         let kept =
             Cache::with_options(options, Size, DefaultHashBuilder::default(), DefaultLifecycle::default());
         let run_bytes = REQUEST_BYTES.min(cache_bytes / RUN_SHARE);
@@ -109,15 +111,15 @@ impl Reader {
         }
     }
 
-    /// Resolves when a read that was told to come again may: for one of those who wait each time. One that does not come
-    /// after all wakes no other, so wait for a while only.
+    /// Resolves when a rejected read can be retried. Each released permit wakes one waiter. A waiter that
+    /// does not retry wakes no other, so wait with a timeout.
     pub(crate) async fn until_free(&self) {
         if self.turns.available_permits() == 0 {
             self.freed.notified().await;
         }
     }
 
-    /// How many more may wait.
+    /// Returns the number of available permits.
     #[cfg(test)]
     pub(super) fn free(&self) -> usize {
         self.turns.available_permits()
@@ -131,7 +133,8 @@ impl Reader {
         &self.place
     }
 
-    /// Adds the entries of an offloaded ledger from `from` on, up to its end or until the batch is full.
+    /// Adds the entries of an offloaded ledger to `batch`, starting at entry `from`, until the ledger ends or
+    /// the batch is full.
     pub(crate) fn read(
         self: &Arc<Self>,
         ledger: &Remote,
@@ -156,7 +159,7 @@ impl Reader {
         Ok(())
     }
 
-    /// What the topic had taken before an entry.
+    /// Returns the topic's cumulative counts before an entry.
     pub(crate) fn before(&self, object: ObjectId, entry: u64) -> Result<Option<Counts>, StoreError> {
         let mut turn = self.turn();
         let index = self.index(object, &mut turn)?;
@@ -165,7 +168,7 @@ impl Reader {
         Ok(index.before(block, &self.block(object, &index, block, 0, &mut turn)?, entry))
     }
 
-    /// What an object says of itself.
+    /// Returns an object's index, from the cache or the object store.
     pub(super) fn index(&self, object: ObjectId, turn: &mut Turn<'_>) -> Result<Arc<Index>, StoreError> {
         let key = (object, None);
         if let Some(Piece::Index(index)) = self.kept.get(&key) {
@@ -174,7 +177,7 @@ impl Reader {
         turn.take()?;
         let guard = match self.kept.get_value_or_guard(&key, Some(PATIENCE)) {
             GuardResult::Value(Piece::Index(index)) => return Ok(index),
-            GuardResult::Value(Piece::Block(_)) => unreachable!("blocks have a number"),
+            GuardResult::Value(Piece::Block(_)) => unreachable!("a block's key has a block number"),
             GuardResult::Guard(guard) => guard,
             GuardResult::Timeout => return Err(StoreError::ObjectsBusy),
         };
@@ -183,16 +186,17 @@ impl Reader {
         if !index.is_of(object) {
             let Head { topic, ledger, .. } = index.head();
             let topic = topic.map_or(0, |topic| topic.0);
-            let what = format!("object {object} holds ledger {ledger} of topic {topic}");
+            let what = format!("object {object} contains ledger {ledger} of topic {topic}");
             return Err(StoreError::Damaged(what.into()));
         }
         let index = Arc::new(index);
-        // One that is too large for the cache is still good for this time.
+        // An index that is too large for the cache can still be used for this read.
         drop(guard.insert(Piece::Index(Arc::clone(&index))));
         Ok(index)
     }
 
-    /// A block; `wanted` is how many bytes whoever asks would take.
+    /// Returns a block, from the cache or the object store. `wanted` is the number of bytes that the caller
+    /// can use.
     fn block(
         &self,
         object: ObjectId,
@@ -208,17 +212,18 @@ impl Reader {
         turn.take()?;
         let guard = match self.kept.get_value_or_guard(&key, Some(PATIENCE)) {
             GuardResult::Value(Piece::Block(entries)) => return Ok(entries),
-            GuardResult::Value(Piece::Index(_)) => unreachable!("an index has no number"),
+            GuardResult::Value(Piece::Index(_)) => unreachable!("an index's key has no block number"),
             GuardResult::Guard(guard) => guard,
             GuardResult::Timeout => return Err(StoreError::ObjectsBusy),
         };
-        // Whoever has read the block before this one reads on.
+        // If the previous block is cached, assume a sequential reader.
         let reads_on = number == 0 || self.kept.contains_key(&(object, Some(number - 1)));
         let bytes = if reads_on { self.run_bytes } else { self.run_bytes.min(wanted as u64) };
         self.fetch(object, index, number, guard, bytes)
     }
 
-    /// Fetches a block, and those behind it that nobody has or fetches, up to so many bytes: one request.
+    /// Fetches a block in one request of up to `max_bytes`, together with the following blocks that are
+    /// neither cached nor being fetched.
     fn fetch(
         &self,
         object: ObjectId,
@@ -246,16 +251,16 @@ impl Reader {
             let entries: Arc<[StoredEntry]> = match decode(index, number, begin, &read) {
                 Ok(entries) => entries.into(),
                 Err(error) if number == first => return Err(of(object, error)),
-                // Whoever comes to it is told.
+                // The reader that reaches this block gets the error.
                 Err(_) => break,
             };
             wanted.get_or_insert_with(|| Arc::clone(&entries));
             drop(guard.insert(Piece::Block(entries)));
         }
-        Ok(wanted.expect("the first block is among them"))
+        Ok(wanted.expect("the first block was decoded"))
     }
 
-    /// Fetches what comes behind a block that has been read, if too little of it is there.
+    /// Prefetches the blocks after block `read` if too few of them are cached.
     fn look_ahead(self: &Arc<Self>, ledger: &Remote, index: &Arc<Index>, read: usize) {
         let before = (ledger.object, Some(read.saturating_sub(1)));
         if read > 0 && !self.kept.contains_key(&before) {
@@ -278,15 +283,16 @@ impl Reader {
         }
     }
 
-    /// Whether nobody has a block, or fetches it.
+    /// Returns whether a block is neither cached nor being fetched.
     fn is_missing(&self, object: ObjectId, block: usize) -> bool {
         let key = (object, Some(block));
-        // Asking for one that is there would count as reading it.
+        // Check with `contains_key` first, because a lookup would count as a cache hit.
         !self.kept.contains_key(&key)
             && matches!(self.kept.get_value_or_guard(&key, Some(Duration::ZERO)), GuardResult::Guard(_))
     }
 
-    /// Has a thread fetch the run from block `missing` on, for whoever has read the block `before`.
+    /// Spawns a thread that prefetches from block `missing` onwards, for the reader that has read the block
+    /// `before`.
     fn fetch_ahead(
         self: &Arc<Self>,
         object: ObjectId,
@@ -302,7 +308,8 @@ impl Reader {
         drop(ahead);
         let reader = Arc::clone(self);
         let fetch = move || {
-            // A thread may begin late. Once that block has left the cache, whoever read it is most likely past what is missing.
+            // The thread may start late. If `before` has been evicted by then, its reader has most likely
+            // passed the missing block.
             if !reader.kept.contains_key(&before) {
                 reader.ahead.lock().remove(&run);
                 return;
@@ -319,8 +326,8 @@ impl Reader {
                 });
             reader.ahead.lock().remove(&run);
             if let Err(error) = fetched {
-                // Whoever comes to it tries again, and tells.
-                tracing::debug!(%object, %error, "nothing was fetched ahead");
+                // The reader that reaches this block retries and reports the error.
+                tracing::debug!(%object, %error, "prefetch failed");
             }
         };
         if thread::Builder::new().name("weir-ahead".to_owned()).spawn(fetch).is_err() {
@@ -329,7 +336,7 @@ impl Reader {
     }
 }
 
-/// The turn of one read: taken with the first piece that is not there yet, and kept for the others.
+/// The permit of one read. It is acquired at the first cache miss and held until the read ends.
 pub(super) struct Turn<'r> {
     of: &'r Reader,
     taken: Option<SemaphorePermit<'r>>,
@@ -352,7 +359,8 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// The block behind a run of at most so many bytes, stored or kept; a run has its first block at least.
+/// Returns the block after a range that starts at `first` and has at most `max_bytes`, both as stored and in
+/// memory. The range always includes `first`.
 fn run_end(index: &Index, first: usize, max_bytes: u64) -> usize {
     let blocks = index.blocks();
     let is_too_much = |last: &usize| {
@@ -362,13 +370,13 @@ fn run_end(index: &Index, first: usize, max_bytes: u64) -> usize {
     (first + 1..blocks.len()).find(is_too_much).unwrap_or(blocks.len())
 }
 
-/// What blocks take in memory.
+/// Returns the memory that these blocks use in the cache.
 fn kept_bytes(index: &Index, blocks: Range<usize>) -> u64 {
     let Counts { entries, bytes, .. } = index.in_front_of(blocks.end).since(index.in_front_of(blocks.start));
     bytes.saturating_add(entries.saturating_mul(ENTRY_COST as u64))
 }
 
-/// One block of what was read from `begin` on.
+/// Decodes one block from bytes that were read starting at offset `begin`.
 fn decode(index: &Index, number: usize, begin: u64, read: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
     let block = &index.blocks()[number];
     let end = block.offset + u64::from(block.length);
@@ -377,7 +385,7 @@ fn decode(index: &Index, number: usize, begin: u64, read: &Bytes) -> Result<Vec<
     index.decode(&plan, &read.slice(at(block.offset)..at(end)))
 }
 
-/// What is wrong with an object; what is damaged is named.
+/// Converts an object error, adding the object's name if it is corrupt.
 fn of(object: ObjectId, error: ObjectError) -> StoreError {
     match StoreError::from(error) {
         StoreError::Damaged(what) => StoreError::Damaged(format!("object {object}: {what}").into()),

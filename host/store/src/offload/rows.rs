@@ -1,6 +1,7 @@
-//! Which ledgers are offloaded, and which objects are to be deleted, as written down.
+//! Stored rows of offloaded ledgers and of objects that are pending deletion.
 //!
-//! Every object that there is, or may be, is named by one row: of a ledger, or of those that nothing needs.
+//! Every object that exists, or might exist, is named by exactly one row: a ledger's row or a pending
+//! deletion.
 
 use std::ops::{Bound, Range};
 
@@ -12,15 +13,15 @@ use crate::entries::TopicId;
 use crate::layout::{self, ObjectRow, Row};
 use crate::store::StoreError;
 
-/// Counter that holds the store's own number, which its objects' names begin with.
+/// Counter that holds the store's ID, which is the prefix of its objects' paths.
 const NUMBER: &str = "store";
 
-/// So many ledgers next to one are looked at, and so many more as have these bytes. The engine ends a file at 64 MiB, in which
-/// there may be far more, as it packs them.
+/// The scan of adjacent ledgers stops once it has covered both this many ledgers and this many bytes. The
+/// engine ends a table file at 64 MiB, but compression can fit far more data into it.
 const AROUND: usize = 1000;
 const AROUND_BYTES: u64 = 256 << 20;
 
-/// Rows that one step of a deletion moves.
+/// Number of rows that one deletion step moves.
 const STEP: usize = 1024;
 
 impl ObjectRow {
@@ -28,13 +29,13 @@ impl ObjectRow {
         Offloaded { at: self.offloaded_at, object_bytes: self.object_bytes, local: self.local }
     }
 
-    /// Whether the ledger is read from its object, to begin with.
+    /// Returns whether the ledger is read from its object first.
     fn is_read_there(&self, first: ReadFirst) -> bool {
         self.local != Local::Kept || first == ReadFirst::Objects
     }
 }
 
-/// The offloaded ledgers of a topic from one on, in order.
+/// Iterates over a topic's offloaded ledgers from `ledger` onwards, in order.
 pub(crate) fn from<'a>(
     engine: &'a Engine,
     at: &'a Snapshot,
@@ -48,7 +49,7 @@ pub(crate) fn from<'a>(
     })
 }
 
-/// The next ledger from one on that is to be read from its object.
+/// Returns the first ledger at or after `ledger` that must be read from its object.
 pub(crate) fn next_remote(
     engine: &Engine,
     at: &Snapshot,
@@ -67,7 +68,7 @@ pub(crate) fn next_remote(
     Ok(None)
 }
 
-/// The row of a ledger itself.
+/// Returns a ledger's row in the ledgers table.
 pub(crate) fn ledger(
     engine: &Engine,
     at: &Snapshot,
@@ -78,14 +79,16 @@ pub(crate) fn ledger(
     row.map(|row| Row::decode(&row)).transpose()
 }
 
-/// What is noted of a ledger that has been offloaded.
+/// Returns the object row of an offloaded ledger.
 pub(crate) fn object(engine: &Engine, topic: TopicId, ledger: u64) -> Result<Option<ObjectRow>, StoreError> {
     let row = engine.offloads.get(layout::ledger_key(topic, ledger))?;
     row.map(|row| ObjectRow::decode(&row)).transpose()
 }
 
-/// A ledger that is going from local disk, and those next to it of which nothing is left there, nor will be. The engine's
-/// files do not end where ledgers do; one that has nothing but these can go. As far as [`AROUND_BYTES`] on both sides.
+/// Returns the range formed by a ledger whose local copy is being dropped and the adjacent ledgers that
+/// permanently have no local data. The engine's table files do not align with ledgers, and a file that falls
+/// entirely within this range can be dropped. The search in each direction is limited by
+/// [`MAX_ADJACENT_BYTES`].
 pub(crate) fn gone_around(engine: &Engine, topic: TopicId, ledger: u64) -> Result<Range<u64>, StoreError> {
     let at = engine.snapshot();
     let before = layout::ledger_key(topic, 0)..layout::ledger_key(topic, ledger);
@@ -93,7 +96,7 @@ pub(crate) fn gone_around(engine: &Engine, topic: TopicId, ledger: u64) -> Resul
         Bound::Excluded(layout::ledger_key(topic, ledger)),
         Bound::Included(layout::ledger_key(topic, u64::MAX)),
     );
-    // The last that is gone; `end` if no other comes behind it.
+    // Finds the furthest adjacent ledger without a local copy, or `end` if the rows run out.
     let last_gone = |rows: &mut dyn Iterator<Item = fjall::Guard>, end: u64| {
         let (mut last, mut bytes) = (ledger, 0);
         for (nth, guard) in rows.enumerate() {
@@ -107,7 +110,8 @@ pub(crate) fn gone_around(engine: &Engine, topic: TopicId, ledger: u64) -> Resul
         }
         Ok::<_, StoreError>(end)
     };
-    // What lay before the first ledger was deleted; behind the last one entries may still come.
+    // Everything before the first ledger has been deleted, but entries can still be appended after the last
+    // one.
     let first = last_gone(&mut at.range(&engine.ledgers, before).rev(), 0)?;
     let last = last_gone(&mut at.range(&engine.ledgers, behind), ledger)?;
     Ok(first..last + 1)
@@ -117,13 +121,14 @@ pub(crate) fn put(engine: &Engine, batch: &mut OwnedWriteBatch, object: ObjectId
     batch.insert(&engine.offloads, layout::ledger_key(object.topic, object.ledger), row.encode());
 }
 
-/// Notes that nothing needs an object; and what its upload is called, if that was not finished.
+/// Marks an object for deletion. `upload` is its upload ID if the upload may be incomplete, and empty
+/// otherwise.
 pub(crate) fn disown(engine: &Engine, batch: &mut OwnedWriteBatch, object: ObjectId, upload: &str) {
     batch.insert(&engine.unwanted, layout::object_key(object), upload);
 }
 
 impl Disk {
-    /// The number that no other store has; given when it is first asked for.
+    /// Returns the store's unique ID, generating it on first use.
     pub(crate) fn number(&self) -> Result<u64, StoreError> {
         match self.read(|engine| engine.counter(NUMBER))? {
             0 => {
@@ -137,12 +142,12 @@ impl Disk {
         }
     }
 
-    /// The topics that have offloaded ledgers, and the last such ledger of each.
+    /// Lists the topics that have offloaded ledgers, each with its last offloaded ledger.
     pub(crate) fn last_offloaded(&self) -> Result<Vec<(TopicId, u64)>, StoreError> {
         self.read(|engine| {
             let at = engine.snapshot();
             let (mut found, mut topic) = (Vec::new(), Some(TopicId(0)));
-            // One step a topic, however many ledgers it has.
+            // One step per topic, regardless of its number of ledgers.
             while let Some(from) = topic {
                 let Some(first) = at.range(&engine.offloads, layout::topic_key(from)..).next() else { break };
                 let key = first.key()?;
@@ -157,8 +162,8 @@ impl Disk {
         })
     }
 
-    /// Forgets which of a topic's ledgers in front of `to` are offloaded, and notes that nothing needs their objects;
-    /// in steps between which `go_on` is asked. Gives back whether none is left.
+    /// Removes the object rows of a topic's ledgers up to `to` and marks their objects for deletion. Works in
+    /// steps and calls `should_continue` between them. Returns whether it completed.
     pub(crate) fn disown_below(
         &self,
         topic: TopicId,

@@ -1,6 +1,8 @@
-//! Deleting objects that no ledger needs: those that are written down, and those that only the store knows of.
+//! Deletion of objects that no ledger needs: pending deletions, and orphans that only the object store knows
+//! about.
 //!
-//! An object that is not under way is what the rows say; so it is first asked whether it is, and then what they say.
+//! The rows are authoritative only for objects that are not being uploaded, so that is always checked before
+//! the rows are read.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +13,33 @@ use crate::entries::TopicId;
 use crate::layout::{self, ObjectRow};
 use crate::store::StoreError;
 
-/// Rows that are read at a time.
+/// Number of rows read per page.
 const PAGE: usize = 1000;
 
-/// Names that a report has room for.
+/// Maximum number of names in each list of a report.
 const MAX_NAMES: usize = 100;
 
-/// What a sweep found.
+/// Result of an orphan sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
-    /// Objects that were there.
+    /// Number of objects listed.
     pub objects: u64,
-    /// Those of them, and of the unfinished ones, that nothing knew of, and that were deleted.
+    /// Number of untracked objects and incomplete uploads that were deleted.
     pub orphans: u64,
-    /// The names of the first hundred of those.
+    /// Names of the first 100 orphans.
     pub names: Vec<String>,
-    /// Objects that nothing knows of and that were not written from this data folder: they stay. The first hundred.
+    /// Names of the first 100 untracked objects that were not written from this data directory. These are not
+    /// deleted.
     pub foreign: Vec<String>,
-    /// Ledgers whose object is gone while local disk still has them: it keeps them until they are offloaded again.
+    /// Ledgers whose object is missing but that still have a local copy, which is retained until they are
+    /// offloaded again.
     pub to_offload_again: Vec<(TopicId, u64)>,
-    /// Ledgers that are lost: their object is gone, and local disk has them no more.
+    /// Ledgers that are lost: their object is missing and they have no local copy.
     pub lost: Vec<(TopicId, u64)>,
 }
 
 impl Swept {
-    /// Nothing knew of an object, which is deleted.
+    /// Records a deleted orphan.
     fn found(&mut self, name: &str) {
         self.orphans += 1;
         if self.names.len() < MAX_NAMES {
@@ -44,18 +48,19 @@ impl Swept {
     }
 }
 
-/// Whether a store has failed for single objects while it answered.
+/// Tracks whether a reachable object store has failed for individual objects.
 #[derive(Default)]
 struct Refused(bool);
 
 impl Refused {
-    /// Takes the failure of one object, and tells of the first; gives it back if the store does not answer at all.
+    /// Handles the failure of one object, logging only the first. Returns the error if the object store is
+    /// unreachable.
     fn pass_over(&mut self, place: &Place, name: &str, error: PlaceError) -> Result<(), PlaceError> {
         if !place.answers() {
             return Err(error);
         }
         if !std::mem::replace(&mut self.0, true) {
-            tracing::warn!(object = name, %error, "the object store fails for an object; the others go first");
+            tracing::warn!(object = name, %error, "object store request failed for one object; continuing with the others");
         }
         Ok(())
     }
@@ -68,12 +73,12 @@ impl Objects {
 }
 
 impl Offload {
-    /// Deletes the objects that are written down as needed by nothing: of deleted ledgers, and of offloads that
-    /// failed or were interrupted. Gives back how many. Asks `go_on` before each. One that the store does not delete
-    /// is left to the next call, and does not keep the others.
+    /// Deletes the objects that are marked for deletion, which come from deleted ledgers and from failed or
+    /// interrupted offloads. Calls `should_continue` before each object, and returns the number deleted. An
+    /// object that cannot be deleted is left for the next call and does not block the others.
     ///
     /// # Errors
-    /// When the object store or the disk fails; what is left is deleted by the next call.
+    /// Fails if the object store or the disk fails. The next call deletes the remaining objects.
     pub fn clean(&self, go_on: &dyn Fn() -> bool) -> Result<u64, StoreError> {
         let (objects, disk) = (self.objects()?, &self.log.disk);
         let (mut deleted, mut after, mut refused) = (0, None, Refused::default());
@@ -103,7 +108,7 @@ impl Offload {
                     continue;
                 }
                 disk.pass(Step::Deleted)?;
-                // Deleted again after a crash, which is no harm: so nobody waits for the disk.
+                // No sync is needed: after a crash the object is deleted again, which is harmless.
                 disk.commit(Durability::Process, |engine, batch| {
                     batch.remove(&engine.unwanted, layout::object_key(object));
                     Ok(())
@@ -113,27 +118,29 @@ impl Offload {
         }
     }
 
-    /// Whether an object is to be deleted; and what its upload is called, if it may not be finished.
+    /// Returns `Some` if the object is marked for deletion. The value is its upload ID if the upload may be
+    /// incomplete, and empty otherwise.
     fn unwanted(&self, object: ObjectId) -> Result<Option<String>, StoreError> {
         let upload = self.log.disk.read(|engine| Ok(engine.unwanted.get(layout::object_key(object))?))?;
         let text = |upload: fjall::UserValue| String::from_utf8(upload.to_vec());
         let upload = upload.map(text).transpose();
-        upload.map_err(|_not_text| StoreError::damaged("the name of an upload is not text"))
+        upload.map_err(|_not_text| StoreError::damaged("an upload ID is not valid UTF-8"))
     }
 
-    /// Compares what the object store has of ours with what is written down: deletes our objects that nothing knows of
-    /// (a store may do late what it said had failed), and finds ledgers whose object is gone. Lists all objects.
-    /// What the store does not do for one of them is left to the next call.
+    /// Lists all of this store's objects and compares them with the rows. Deletes untracked objects that were
+    /// written from this data directory (an object store can complete a request after reporting a failure),
+    /// and finds ledgers whose object is missing. A failure for an individual object is left for the next
+    /// call.
     ///
     /// # Errors
-    /// When the object store or the disk fails.
+    /// Fails if the object store or the disk fails.
     pub fn sweep(&self, go_on: &dyn Fn() -> bool) -> Result<Swept, StoreError> {
         let (objects, disk) = (self.objects()?, &self.log.disk);
         let place = objects.reader.place();
         let (mut swept, mut offloaded, mut refused) = (Swept::default(), 0, Refused::default());
         place.list(&mut |name| {
             swept.objects += 1;
-            // What does not look like ours was put there by somebody else.
+            // Ignore names that weir would not write.
             if let Ok(object) = name.parse::<ObjectId>()
                 && !objects.is_under_way(object)
                 && self.unwanted(object)?.is_none()
@@ -156,21 +163,21 @@ impl Offload {
         if go_on() {
             self.find_missing(offloaded, &mut swept, &mut refused, go_on)?;
         }
-        // Not every store that speaks S3 lists them, or lets everybody do so.
+        // Some S3-compatible stores cannot list incomplete uploads, or restrict who may.
         if let Err(error) = self.give_up_unfinished(&mut swept) {
-            tracing::warn!(%error, "the object store was not searched for uploads that were never finished");
+            tracing::warn!(%error, "cannot clean up incomplete multipart uploads in the object store");
         }
         Ok(swept)
     }
 
-    /// Gives up what was begun in parts and is not under way: the process may end before it has written down what the
-    /// store calls them.
+    /// Aborts multipart uploads that are not in progress. The process may have exited before it stored the
+    /// upload ID.
     fn give_up_unfinished(&self, swept: &mut Swept) -> Result<(), StoreError> {
         let (objects, disk) = (self.objects()?, &self.log.disk);
         let place = objects.reader.place();
         place.list_unfinished(&mut |name, upload| {
             let Ok(object) = name.parse::<ObjectId>() else { return Ok(()) };
-            // Finished since it was listed.
+            // The upload may have finished since it was listed.
             let is_known = || {
                 let row = disk.read(|engine| rows::object(engine, object.topic, object.ledger))?;
                 Ok::<_, StoreError>(row.is_some_and(|row| row.attempt == object.attempt))
@@ -183,7 +190,8 @@ impl Offload {
         })
     }
 
-    /// Looks for the objects of offloaded ledgers one by one, if fewer were listed than there are.
+    /// Checks the object of each offloaded ledger individually, if the listing had fewer objects than there
+    /// are offloaded ledgers.
     fn find_missing(
         &self,
         listed: u64,
@@ -219,7 +227,7 @@ impl Offload {
                     continue;
                 }
             }
-            // It may have been deleted since it was listed.
+            // The ledger may have been deleted since the rows were read.
             if disk.read(|engine| rows::object(engine, topic, ledger))? == Some(row) {
                 let missing =
                     if row.local == Local::Kept { &mut swept.to_offload_again } else { &mut swept.lost };

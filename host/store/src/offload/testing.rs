@@ -1,4 +1,4 @@
-//! An object store in memory that can be told to misbehave.
+//! In-memory object store with fault injection, for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -11,33 +11,33 @@ use parking_lot::{Condvar, Mutex};
 use super::place::{Keeps, Note, Place, PlaceError, Unfinished};
 use crate::store::StoreError;
 
-/// What is wrong with it.
+/// A fault of the object store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Trouble {
     #[default]
     Nothing,
-    /// Takes no more.
+    /// Rejects all uploads.
     Full,
-    /// Takes the first half of an object.
+    /// Fails in the middle of an upload.
     HalfWay,
-    /// Gives, and neither takes nor deletes.
+    /// Serves reads but rejects uploads and deletions.
     ReadOnly,
-    /// Does nothing at all.
+    /// Fails all requests.
     Unreachable,
-    /// Says that it has an object, and keeps nothing of it.
+    /// Acknowledges an upload but stores nothing.
     Forgets,
-    /// Keeps all but the end.
+    /// Stores the object without its last bytes.
     Cuts,
-    /// Keeps something else.
+    /// Stores the object with one bit flipped.
     Flips,
-    /// Keeps it, and says that it has not.
+    /// Stores the object but reports a failure.
     KeepsAndDenies,
-    /// Answers when it is over.
+    /// Blocks all requests until the fault is cleared.
     Holds,
 }
 
 impl Trouble {
-    /// All of which an offload fails.
+    /// All faults that make an offload fail.
     pub(crate) const ALL: [Self; 8] = [
         Self::Full,
         Self::HalfWay,
@@ -50,7 +50,7 @@ impl Trouble {
     ];
 }
 
-/// Bytes that do not pack.
+/// Returns incompressible bytes.
 pub(crate) fn noise(bytes: usize) -> Vec<u8> {
     let mut state = 1_u32;
     std::iter::repeat_with(|| {
@@ -64,13 +64,13 @@ pub(crate) fn noise(bytes: usize) -> Vec<u8> {
 #[derive(Default)]
 pub(crate) struct Troubled {
     objects: Mutex<BTreeMap<String, Bytes>>,
-    /// Those that were neither finished nor given up.
+    /// Uploads that are neither finished nor aborted.
     uploads: Mutex<BTreeSet<String>>,
     trouble: Mutex<Trouble>,
-    /// An object of which it says nothing, and which it does not delete.
+    /// Name of an object for which reads and deletions fail.
     refused: Mutex<String>,
     over: Condvar,
-    /// What has been read: names and ranges.
+    /// Name and range of each read so far.
     reads: Mutex<Vec<(String, Range<u64>)>>,
 }
 
@@ -88,16 +88,16 @@ impl Troubled {
         self.over.notify_all();
     }
 
-    /// Fails for one object alone; for none of an empty name.
+    /// Makes requests fail for one object only. An empty name clears this.
     pub(crate) fn refuse(&self, name: &str) {
         name.clone_into(&mut self.refused.lock());
     }
 
     fn check(&self, name: &str) -> Result<(), PlaceError> {
-        if *self.refused.lock() == name { Err(failed("not this one")) } else { Ok(()) }
+        if *self.refused.lock() == name { Err(failed("injected failure for this object")) } else { Ok(()) }
     }
 
-    /// What is wrong with it, once it answers.
+    /// Returns the current fault, blocking while it is `Hangs`.
     fn trouble(&self) -> Trouble {
         let mut trouble = self.trouble.lock();
         self.over.wait_while(&mut trouble, |trouble| *trouble == Trouble::Holds);
@@ -112,17 +112,17 @@ impl Troubled {
         std::mem::take(&mut self.reads.lock())
     }
 
-    /// The names of all objects, and of what was begun and is still there.
+    /// Returns the names of all objects and incomplete uploads.
     pub(crate) fn names(&self) -> Vec<String> {
         self.objects.lock().keys().chain(self.uploads.lock().iter()).cloned().collect()
     }
 
-    /// Deletes an object behind everybody's back.
+    /// Deletes an object without weir's knowledge.
     pub(crate) fn lose(&self, name: &str) {
         assert!(self.objects.lock().remove(name).is_some(), "{name}");
     }
 
-    /// Changes one byte of an object.
+    /// Corrupts one byte of an object.
     pub(crate) fn damage(&self, name: &str, at: usize) {
         let mut objects = self.objects.lock();
         let object = objects.get_mut(name).unwrap_or_else(|| panic!("{name}"));
@@ -131,19 +131,19 @@ impl Troubled {
         *object = bytes.into();
     }
 
-    /// Has the content of one object under the name of another.
+    /// Copies the content of object `from` over object `to`.
     pub(crate) fn mistake(&self, one: &str, for_another: &str) {
         let mut objects = self.objects.lock();
         let content = objects[one].clone();
         objects.insert(for_another.to_owned(), content);
     }
 
-    /// Has an object that nobody wrote.
+    /// Adds an object that weir did not write.
     pub(crate) fn plant(&self, name: &str) {
         self.objects.lock().insert(name.to_owned(), Bytes::from_static(b"left"));
     }
 
-    /// Has parts of an object that nobody knows of.
+    /// Adds an incomplete upload that weir does not know about.
     pub(crate) fn plant_parts(&self, name: &str) {
         self.uploads.lock().insert(name.to_owned());
     }

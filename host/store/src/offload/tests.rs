@@ -1,4 +1,4 @@
-//! Ledgers in an object store, as callers see them: no difference.
+//! Offload tests. Offloaded ledgers must behave exactly like local ones.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::ledgers::{Roll, Rolling};
 
 const GO_ON: &(dyn Fn() -> bool + Sync) = &|| true;
 
-/// Ledgers of `per_ledger` entries each, the last one open; and everything that can be asked of them.
+/// A store with an in-memory object store and ledgers of `per_ledger` entries each. The last ledger is open.
 struct Fixture {
     rig: Rig,
     objects: Arc<Troubled>,
     at: Vec<Position>,
 }
 
-/// Everything that can be read and counted of a topic.
+/// The results of all reads and counts of a topic.
 #[derive(Debug, PartialEq)]
 struct Seen {
     entries: Vec<StoredEntry>,
@@ -69,7 +69,8 @@ impl Fixture {
         }
     }
 
-    /// The name of an object that was begun, given up and deleted: a store may bring it into being after that.
+    /// Returns the name of an object whose upload was started, abandoned and cleaned up. An object store can
+    /// still create it afterwards.
     fn forgotten(&self) -> String {
         let offload = self.offload();
         let attempts = &offload.objects().unwrap().attempts;
@@ -79,7 +80,7 @@ impl Fixture {
         object.to_string()
     }
 
-    /// Names of the objects that there are after cleaning.
+    /// Runs the pending deletions and returns the names of the remaining objects.
     fn cleaned(&self) -> Vec<String> {
         self.offload().clean(GO_ON).unwrap();
         self.objects.names()
@@ -87,7 +88,7 @@ impl Fixture {
 }
 
 #[test]
-fn an_offloaded_ledger_reads_and_counts_as_before() {
+fn offloaded_ledgers_read_and_count_like_local_ones() {
     let mut f = Fixture::new(100, 10);
     let before = f.seen();
     assert_eq!(before.entries.len(), 100);
@@ -97,10 +98,10 @@ fn an_offloaded_ledger_reads_and_counts_as_before() {
     f.offload().read_first(A, ReadFirst::Objects);
     f.objects.take_reads();
     assert_eq!(f.seen(), before);
-    assert!(!f.objects.take_reads().is_empty(), "read from there");
+    assert!(!f.objects.take_reads().is_empty(), "reads go to the object store");
     f.offload().read_first(A, ReadFirst::Disk);
     assert!(!f.offload().is_needed().unwrap());
-    // Some on disk, some not, in turns.
+    // Interleave local and remote-only ledgers.
     for ledger in closed.iter().skip(1).step_by(3) {
         assert!(f.offload().drop_local(A, *ledger, GO_ON).unwrap());
         assert_eq!(f.seen(), before);
@@ -110,7 +111,7 @@ fn an_offloaded_ledger_reads_and_counts_as_before() {
     }
     assert_eq!(f.seen(), before);
     let on_disk = f.rig.store().log.disk.read(|engine| Ok(engine.entries.iter().count())).unwrap();
-    assert_eq!(on_disk, 10, "those of the open ledger");
+    assert_eq!(on_disk, 10, "only the open ledger's entries are on disk");
     assert!(f.offload().is_needed().unwrap());
     f.rig.reopen();
     assert_eq!(f.seen(), before);
@@ -122,7 +123,7 @@ fn an_offloaded_ledger_reads_and_counts_as_before() {
 }
 
 #[test]
-fn the_last_entry_may_be_in_the_object_store() {
+fn last_entry_can_be_in_the_object_store() {
     let mut f = Fixture::new(20, 10);
     f.rig.log().roll(A, Roll::Now).unwrap();
     let before = f.seen();
@@ -140,14 +141,14 @@ fn the_last_entry_may_be_in_the_object_store() {
 }
 
 #[test]
-fn what_cannot_be_offloaded_says_why() {
+fn ineligible_ledger_reports_the_reason() {
     let f = Fixture::new(15, 10);
     let [closed, open] = [f.at[0].ledger, f.at[14].ledger];
     let why = |ledger| f.offload().offload(A, ledger, "a", &|_| true).unwrap_err().to_string();
     assert_eq!(why(open), format!("ledger {open} cannot be offloaded: it is open"));
-    assert_eq!(why(99), "ledger 99 cannot be offloaded: it is not there");
+    assert_eq!(why(99), "ledger 99 cannot be offloaded: it does not exist");
     f.offload().offload(A, closed, "a", &|_| true).unwrap();
-    assert_eq!(why(closed), format!("ledger {closed} cannot be offloaded: it is offloaded already"));
+    assert_eq!(why(closed), format!("ledger {closed} cannot be offloaded: it is already offloaded"));
     assert!(f.offload().drop_local(A, open, GO_ON).is_err());
     f.rig.log().trim(A, open, GO_ON).unwrap();
     assert_eq!(why(closed), format!("ledger {closed} cannot be offloaded: it is deleted"));
@@ -157,7 +158,7 @@ fn what_cannot_be_offloaded_says_why() {
 }
 
 #[test]
-fn whatever_the_store_does_wrong_nothing_is_lost_and_nothing_stays() {
+fn object_store_faults_lose_no_entries_and_leak_no_objects() {
     for (entries, bytes) in [(5, 30), (9, 100_000)] {
         for trouble in Trouble::ALL {
             let f = Fixture::new(0, entries);
@@ -179,7 +180,7 @@ fn whatever_the_store_does_wrong_nothing_is_lost_and_nothing_stays() {
 }
 
 #[test]
-fn an_offload_can_be_given_up() {
+fn offload_can_be_cancelled() {
     let f = Fixture::new(15, 10);
     let ledger = f.at[0].ledger;
     assert!(f.offload().offload(A, ledger, "a", &|_| false).is_err());
@@ -188,7 +189,7 @@ fn an_offload_can_be_given_up() {
 }
 
 #[test]
-fn an_object_on_its_way_is_left_alone_and_so_is_its_ledger() {
+fn upload_in_progress_is_neither_deleted_nor_duplicated() {
     let f = Fixture::new(15, 10);
     let ledger = f.at[0].ledger;
     f.objects.set(Trouble::Holds);
@@ -199,8 +200,8 @@ fn an_object_on_its_way_is_left_alone_and_so_is_its_ledger() {
             thread::yield_now();
         }
         let again = f.offload().offload(A, ledger, "a", &|_| true).unwrap_err();
-        assert!(again.to_string().ends_with("it is being offloaded already"), "{again}");
-        assert_eq!(f.offload().clean(GO_ON).unwrap(), 0, "asks nothing of the store");
+        assert!(again.to_string().ends_with("it is already being offloaded"), "{again}");
+        assert_eq!(f.offload().clean(GO_ON).unwrap(), 0, "no request is sent to the object store");
         f.objects.set(Trouble::Nothing);
         offloading.join().unwrap().unwrap();
     });
@@ -209,7 +210,7 @@ fn an_object_on_its_way_is_left_alone_and_so_is_its_ledger() {
 }
 
 #[test]
-fn a_ledger_that_is_deleted_takes_its_object_along() {
+fn deleting_a_ledger_deletes_its_object() {
     let f = Fixture::new(45, 10);
     f.offload_all();
     assert_eq!(f.objects.names().len(), 4);
@@ -217,7 +218,7 @@ fn a_ledger_that_is_deleted_takes_its_object_along() {
     assert_eq!(f.cleaned().len(), 2);
     assert_eq!(f.rig.entries(A).len(), 25);
     f.rig.log().forget(A).unwrap();
-    // A store that does not answer does not keep a topic from being removed.
+    // An unreachable object store does not block the removal of a topic.
     f.objects.set(Trouble::Unreachable);
     assert!(f.rig.log().remove(A, GO_ON).unwrap());
     f.offload().clean(GO_ON).unwrap_err();
@@ -226,7 +227,7 @@ fn a_ledger_that_is_deleted_takes_its_object_along() {
 }
 
 #[test]
-fn deleting_a_ledger_while_it_is_offloaded_wins() {
+fn trim_during_an_offload_wins() {
     let f = Fixture::new(25, 10);
     let ledger = f.at[0].ledger;
     let trim = |done| {
@@ -236,21 +237,21 @@ fn deleting_a_ledger_while_it_is_offloaded_wins() {
         true
     };
     let error = f.offload().offload(A, ledger, "a", &trim).unwrap_err();
-    assert!(error.to_string().ends_with("offloaded by another, meanwhile"), "{error}");
+    assert!(error.to_string().ends_with("was deleted or offloaded concurrently"), "{error}");
     assert_eq!(f.cleaned(), Vec::<String>::new());
     assert_eq!(f.rig.entries(A).len(), 15);
 }
 
 #[test]
-fn a_sweep_removes_what_nothing_knows_of_and_finds_what_is_missing() {
+fn sweep_deletes_orphans_and_finds_missing_objects() {
     let f = Fixture::new(45, 10);
     f.offload_all();
     let names = f.objects.names();
     let [orphan, parts] = [(); 2].map(|()| f.forgotten());
     f.objects.plant(&orphan);
-    // Somebody else's is not touched.
+    // An unrelated object must not be deleted.
     f.objects.plant("README");
-    // The process ended when its first part was about to go.
+    // The process exited just before it sent the first part.
     f.objects.plant_parts(&parts);
     let swept = f.offload().sweep(GO_ON).unwrap();
     assert_eq!(swept, Swept { objects: 6, orphans: 2, names: vec![orphan, parts], ..Swept::default() });
@@ -269,16 +270,16 @@ fn a_sweep_removes_what_nothing_knows_of_and_finds_what_is_missing() {
     assert_eq!(f.offload().sweep(GO_ON).unwrap().to_offload_again, vec![]);
     let error = f.rig.log().read(A, f.at[10], 1, 1).unwrap_err();
     assert!(matches!(error, StoreError::Objects(PlaceError::Missing(_))), "{error}");
-    // What is before and behind is there.
+    // The ledgers before and after the lost one are still readable.
     assert_eq!(f.rig.log().read(A, f.at[0], 20, 10_000).unwrap(), before[..10]);
     assert_eq!(f.rig.log().read(A, f.at[20], 100, 10_000).unwrap(), before[20..]);
 }
 
 #[test]
-fn a_copy_on_disk_is_only_dropped_for_an_object_that_is_good() {
+fn local_copy_is_dropped_only_if_the_object_verifies() {
     let spoil: [fn(&Troubled, &[String]); 3] = [
         |objects, names| objects.lose(&names[0]),
-        // In a block, and not in the index.
+        // This offset is in a block, not in the index.
         |objects, names| objects.damage(&names[0], 200),
         |objects, names| objects.mistake(&names[1], &names[0]),
     ];
@@ -291,7 +292,7 @@ fn a_copy_on_disk_is_only_dropped_for_an_object_that_is_good() {
         let error = f.offload().drop_local(A, ledger, GO_ON).unwrap_err();
         assert!(matches!(&error, StoreError::NotKept { object, .. } if *object == names[0]), "{error}");
         assert_eq!(f.seen(), before);
-        // If the store does not take another one, nothing has changed.
+        // A failed second offload changes nothing.
         f.objects.set(Trouble::Full);
         f.offload().offload_again(A, ledger, "a", &|_| true).unwrap_err();
         f.objects.set(Trouble::Nothing);
@@ -305,11 +306,11 @@ fn a_copy_on_disk_is_only_dropped_for_an_object_that_is_good() {
 }
 
 #[test]
-fn an_object_that_comes_too_late_is_nobodys() {
+fn replacement_object_is_discarded_if_the_local_copy_was_dropped() {
     let f = Fixture::new(25, 10);
     let (ledger, before) = (f.at[0].ledger, f.seen());
     f.offload_all();
-    // While another one is written, the copy on disk goes after all.
+    // Drop the local copy while the replacement object is being written.
     let told = |done| {
         if done > 0 && f.rig.log().ledgers(A).unwrap()[0].offloaded.unwrap().local == Local::Kept {
             assert!(f.offload().drop_local(A, ledger, GO_ON).unwrap());
@@ -323,7 +324,7 @@ fn an_object_that_comes_too_late_is_nobodys() {
 }
 
 #[test]
-fn the_object_of_another_ledger_is_not_read() {
+fn object_of_another_ledger_is_rejected() {
     let f = Fixture::new(25, 10);
     f.offload_all();
     let names = f.objects.names();
@@ -331,14 +332,14 @@ fn the_object_of_another_ledger_is_not_read() {
     f.objects.mistake(&names[1], &names[0]);
     let error = f.rig.log().read(A, f.at[0], 100, 10_000).unwrap_err().to_string();
     assert!(
-        error.ends_with(&format!("object {} holds ledger {} of topic {}", names[0], f.at[10].ledger, A.0))
+        error.ends_with(&format!("object {} contains ledger {} of topic {}", names[0], f.at[10].ledger, A.0))
     );
 }
 
 #[test]
-fn ledgers_give_their_room_back_also_where_they_share_files() {
+fn dropping_local_copies_frees_shared_table_files() {
     let f = Fixture::new(0, 26);
-    // The engine gets the small ones, a file the large one.
+    // Small entries go to the engine, and the large one to a ledger file.
     for size in [&[16_000; 25][..], &[100_000]].concat().repeat(10) {
         f.rig.append(&noise(size));
     }
@@ -360,7 +361,7 @@ fn ledgers_give_their_room_back_also_where_they_share_files() {
 }
 
 #[test]
-fn an_address_without_what_was_offloaded_is_refused() {
+fn address_without_the_offloaded_objects_is_rejected() {
     let places = tempfile::tempdir().unwrap();
     let at = |name: &str| places.path().join(name);
     let mut rig = Rig::new(10, Rolling::BY_ENTRIES);
@@ -368,24 +369,24 @@ fn an_address_without_what_was_offloaded_is_refused() {
         let address = at(name).to_str().unwrap().parse().unwrap();
         rig.store().offload_to(&address, &[], OffloadOptions::default())
     };
-    // Nothing was offloaded there yet.
+    // The address can change while nothing is offloaded.
     to(&rig, "first").unwrap();
     rig.reopen();
     to(&rig, "prod").unwrap();
     let positions: Vec<_> = (0..15).map(|_| rig.append(b"x")).collect();
     rig.store().offload().offload(A, positions[0].ledger, "a", &|_| true).unwrap();
     rig.reopen();
-    // Nothing is needed from there yet.
+    // The address can change while every ledger has a local copy.
     to(&rig, "elsewhere").unwrap();
     rig.reopen();
     to(&rig, "prod").unwrap();
     rig.store().offload().drop_local(A, positions[0].ledger, GO_ON).unwrap();
     rig.reopen();
     let error = to(&rig, "prdo").unwrap_err().to_string();
-    let expected = format!("nothing is here of what was offloaded to {}", at("prod").display());
+    let expected = format!("none of the ledgers offloaded to {} are at this address", at("prod").display());
     assert!(error.contains(&expected), "{error}");
     assert!(!at("prdo").exists());
-    // Set back, or moved with what lies there.
+    // Restoring the address works, and so does moving the objects to the new one.
     to(&rig, "prod").unwrap();
     rig.reopen();
     std::fs::rename(at("prod"), at("prdo")).unwrap();
@@ -394,7 +395,7 @@ fn an_address_without_what_was_offloaded_is_refused() {
 }
 
 #[test]
-fn a_store_that_does_not_answer_keeps_nobody_from_what_is_on_disk() {
+fn unreachable_object_store_does_not_block_local_reads() {
     let f = Fixture::new(45, 10);
     f.offload_all();
     let before = f.seen();
@@ -406,22 +407,22 @@ fn a_store_that_does_not_answer_keeps_nobody_from_what_is_on_disk() {
     assert_eq!(
         (f.rig.entries(A).len(), f.objects.take_reads()),
         (45, vec![]),
-        "it is not asked again so soon"
+        "the object store is not retried immediately"
     );
     f.offload().drop_local(A, f.at[10].ledger, GO_ON).unwrap();
     f.objects.set(Trouble::Unreachable);
     assert_eq!(
         f.rig.log().read(A, f.at[0], 100, 10_000).unwrap(),
         before.entries[..10],
-        "up to what is not there"
+        "the read stops at the unavailable ledger"
     );
     f.rig.log().read(A, f.at[10], 1, 1).unwrap_err();
     let left = f.rig.log().count_after(A, Some(f.at[12])).unwrap();
-    assert_eq!(left.entries, 32, "counted all the same");
+    assert_eq!(left.entries, 32, "counting still works");
 }
 
 #[test]
-fn what_is_damaged_on_disk_is_read_from_its_object_and_keeps_nothing_before_it() {
+fn corrupt_local_entry_falls_back_to_the_object_and_spares_earlier_entries() {
     let f = Fixture::new(45, 10);
     f.offload_all();
     let before = f.rig.entries(A);
@@ -434,7 +435,7 @@ fn what_is_damaged_on_disk_is_read_from_its_object_and_keeps_nothing_before_it()
     };
     spoil(f.at[14]);
     assert_eq!(f.rig.entries(A), before);
-    // Of this one there is no object.
+    // This entry's ledger is not offloaded.
     spoil(f.at[43]);
     let read = |at: usize| f.rig.log().read(A, f.at[at], 100, 10_000);
     assert_eq!(read(40).unwrap(), before[40..43]);
@@ -443,7 +444,7 @@ fn what_is_damaged_on_disk_is_read_from_its_object_and_keeps_nothing_before_it()
 }
 
 #[test]
-fn a_damaged_part_takes_nothing_along_that_lies_around_it() {
+fn corrupt_block_does_not_affect_other_blocks() {
     let f = Fixture::new(0, 100);
     f.rig.append(b"first");
     let noise = noise(100_000);
@@ -458,12 +459,12 @@ fn a_damaged_part_takes_nothing_along_that_lies_around_it() {
     let before = read(0).unwrap().len() as u64;
     assert!((10..90).contains(&before), "{before}");
     assert!(matches!(read(before).unwrap_err(), StoreError::Damaged(_)));
-    // A block holds up to three of them; one entry is in the open ledger.
+    // A block holds up to three of these entries. One entry is in the open ledger.
     assert_eq!(read(before + 3).unwrap().len() as u64, 101 - (before + 3));
 }
 
 #[test]
-fn an_object_that_cannot_be_deleted_keeps_no_other() {
+fn undeletable_object_does_not_block_others() {
     let f = Fixture::new(45, 10);
     f.offload_all();
     let names = f.objects.names();
@@ -473,7 +474,7 @@ fn an_object_that_cannot_be_deleted_keeps_no_other() {
     f.objects.refuse("");
     assert_eq!(f.cleaned(), names[2..]);
 
-    // The same for what nothing knows of, and for what is missing.
+    // The same applies to orphans and to missing objects.
     let orphans = [(); 2].map(|()| f.forgotten());
     orphans.iter().for_each(|orphan| f.objects.plant(orphan));
     f.objects.refuse(&orphans[0]);
@@ -485,7 +486,7 @@ fn an_object_that_cannot_be_deleted_keeps_no_other() {
 }
 
 #[test]
-fn who_reads_on_gets_each_byte_once_and_ahead() {
+fn sequential_reads_prefetch_and_fetch_each_byte_once() {
     let f = Fixture::new(0, 100);
     for _ in 0..201 {
         f.rig.append(&noise(100_000));
@@ -505,9 +506,9 @@ fn who_reads_on_gets_each_byte_once_and_ahead() {
     }
     assert_eq!(read, 201);
     let mut reads = f.objects.take_reads();
-    // Those of the objects' ends bring the index, and some of the last blocks.
+    // Exclude the index reads, which overlap the last blocks.
     reads.retain(|(_, range)| range.end - range.start > 64 * 1024);
-    assert!(reads.len() <= 16, "20 MB in runs of 2 MiB: {reads:?}");
+    assert!(reads.len() <= 16, "20 MB in requests of 2 MiB: {reads:?}");
     reads.sort_by_key(|(name, range)| (name.clone(), range.start));
     for pair in reads.windows(2) {
         assert!(pair[0].0 != pair[1].0 || pair[0].1.end <= pair[1].1.start, "{pair:?} was read twice");
@@ -515,14 +516,14 @@ fn who_reads_on_gets_each_byte_once_and_ahead() {
 }
 
 #[test]
-fn what_packs_well_is_fetched_in_pieces_that_can_be_kept() {
+fn highly_compressible_data_is_fetched_in_requests_that_fit_the_cache() {
     let f = Fixture::new(0, 200);
     for _ in 0..201 {
         f.rig.append(&[0; 100_000]);
     }
     f.offload_all();
     let ledger = Remote { object: f.objects.names()[0].parse().unwrap(), local: Local::Gone, next: None };
-    // Twenty megabytes that are less than one as they are stored, for a reader that keeps sixteen.
+    // 20 MB of entries that compress to less than 1 MB, with a 16 MiB cache.
     let reader = Arc::new(Reader::new(Arc::new(f.objects.place()), 16 << 20));
     f.objects.take_reads();
     for entry in 0..200 {
@@ -531,7 +532,7 @@ fn what_packs_well_is_fetched_in_pieces_that_can_be_kept() {
         assert_eq!(batch.found.entries[0].position.entry, entry);
     }
     let mut reads: Vec<_> = f.objects.take_reads().into_iter().map(|(_, range)| range).collect();
-    // That of the object's end brings the index.
+    // Exclude the index read at the end of the object.
     let end = reader.index(ledger.object, &mut reader.turn()).unwrap().object_bytes();
     reads.retain(|range| range.end < end);
     reads.sort_by_key(|range| range.start);
@@ -539,7 +540,7 @@ fn what_packs_well_is_fetched_in_pieces_that_can_be_kept() {
 }
 
 #[test]
-fn who_finds_too_many_waiting_may_come_again_when_one_has_gone() {
+fn busy_read_can_be_retried_when_a_permit_is_released() {
     let f = Fixture::new(15, 10);
     f.offload_all();
     f.offload().drop_local(A, f.at[0].ledger, GO_ON).unwrap();

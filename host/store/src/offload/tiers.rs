@@ -1,6 +1,6 @@
-//! Reading and counting across local disk and objects: callers see one run of ledgers.
+//! Tiered reads and counts. Callers see one sequence of ledgers across local disk and the object store.
 //!
-//! A topic without offloaded ledgers pays for this with one look into a table in memory.
+//! For a topic without offloaded ledgers, the only overhead is one in-memory lookup.
 
 use std::collections::HashMap;
 use std::ops::Bound;
@@ -17,19 +17,21 @@ use crate::layout::{self, ObjectRow, Run};
 use crate::log::{FIRST, LAST, Log};
 use crate::store::StoreError;
 
-/// So long after an object could not be read, local disk comes first: a store that hangs costs each read a minute.
+/// How long local disk is preferred after an object read has failed. An object store that hangs costs each
+/// read a minute.
 const DISK_FIRST_FOR: Duration = Duration::from_secs(600);
 
-/// The topics that have offloaded ledgers; some 60 bytes each. Held for moments.
+/// Offload state of each topic that has offloaded ledgers, about 60 bytes each. The lock is held only
+/// briefly.
 #[derive(Default)]
 pub(crate) struct Tiers(RwLock<HashMap<TopicId, Tier>>);
 
 #[derive(Clone, Copy, Default)]
 struct Tier {
-    /// The last offloaded ledger, or one behind it.
+    /// The last offloaded ledger, or a later one.
     last: Option<u64>,
     first: ReadFirst,
-    /// When an object of it could not be read.
+    /// Time of the last failed object read.
     failed_at: Option<Instant>,
 }
 
@@ -59,7 +61,7 @@ impl Tiers {
         self.0.write().remove(&topic);
     }
 
-    /// Where a topic is read from first, if it has offloaded ledgers at or behind this one.
+    /// Returns the topic's effective read priority, if it has offloaded ledgers at or after `ledger`.
     fn at(&self, topic: TopicId, ledger: u64) -> Option<ReadFirst> {
         let tier = self.0.read().get(&topic).copied().filter(|tier| tier.last >= Some(ledger))?;
         let has_failed = tier.failed_at.is_some_and(|at| at.elapsed() < DISK_FIRST_FOR);
@@ -71,8 +73,8 @@ impl Tiers {
     }
 }
 
-/// The runs of entries on local disk between two positions of a topic: the first may begin before `from`, and `to` is to lie
-/// between two ledgers.
+/// Returns the key range of a topic's local runs between two positions. The first run may start before
+/// `from`, and `to` must be a ledger boundary.
 fn on_disk(topic: TopicId, from: Position, to: Bound<Position>) -> (Bound<[u8; 24]>, Bound<[u8; 24]>) {
     (Bound::Included(layout::entry_key(topic, from)), to.map(|to| layout::entry_key(topic, to)))
 }
@@ -81,7 +83,7 @@ fn begin(ledger: u64) -> Position {
     Position { ledger, entry: 0 }
 }
 
-/// Adds entries of local disk until the batch is full.
+/// Adds entries from local disk until the batch is full.
 fn read_disk(
     engine: &Engine,
     at: &Snapshot,
@@ -111,12 +113,12 @@ fn read_disk(
     Ok(())
 }
 
-/// Where to read on from a position, once a batch has what it has.
+/// Returns the position at which to continue, given the entries that the batch has already scanned.
 fn behind(batch: &Batch<'_>, from: Position) -> Position {
     batch.found.last.map_or(from, |last| from.max(Position { entry: last.entry + 1, ..last }))
 }
 
-/// The first ledger that has an entry at or behind a position and of which only the object is left; with its own row.
+/// Returns the first remote-only ledger with an entry at or after `from`, together with its rows.
 fn first_gone(
     engine: &Engine,
     at: &Snapshot,
@@ -149,14 +151,14 @@ fn with_row(
 }
 
 impl Log {
-    /// Adds entries from `from` on until the batch is full, wherever they lie.
+    /// Adds entries from either tier, starting at `from`, until the batch is full.
     pub(crate) fn read_into(
         &self,
         topic: TopicId,
         from: Position,
         batch: &mut Batch<'_>,
     ) -> Result<(), StoreError> {
-        // Where it is read from first has failed, and then the other.
+        // `fell_back` is the other tier once the preferred one has failed. `damage` is the local read error.
         let (mut from, mut fell_back, mut damage) = (from, None, None);
         while !batch.is_full() {
             let n_removals = self.disk.files.n_removals();
@@ -166,7 +168,7 @@ impl Log {
             from = self.not_below_floor(topic, from);
             let read = self.disk.read(|engine| {
                 let at = engine.snapshot();
-                // After the snapshot: what is not offloaded by now is whole in it.
+                // Check after taking the snapshot: any ledger that is not offloaded by now is complete in it.
                 let first = self.tiers.at(topic, from.ledger);
                 let first = first.map(|first| fell_back.unwrap_or(first));
                 let remote = match first {
@@ -189,12 +191,13 @@ impl Log {
                     continue;
                 }
                 Err(error) if fell_back.is_none() && self.tiers.at(topic, from.ledger).is_some() => {
-                    tracing::warn!(topic = topic.0, %error, "read from its object instead, if it has one");
+                    tracing::warn!(topic = topic.0, %error, "local read failed; falling back to the offloaded copy, if there is one");
                     (fell_back, damage) = (Some(ReadFirst::Objects), Some(error));
                     from = behind(batch, from);
                     continue;
                 }
-                // What came before it is good. The next read begins with it, and tells.
+                // Return the entries read so far. The next read starts at the failing entry and reports the
+                // error.
                 Err(_) if batch.found.last.is_some() => return Ok(()),
                 Err(error) => return Err(error),
             };
@@ -202,21 +205,21 @@ impl Log {
             let ledger = remote.object.ledger;
             let entry = if ledger == from.ledger { from.entry } else { 0 };
             let read = self.read_remote(&remote, entry, batch);
-            // What came before the part that cannot be read is good.
+            // The entries before the unreadable part are valid.
             from = behind(batch, Position { ledger, entry });
             match read {
                 Ok(()) => from = begin(ledger + 1),
                 Err(error) if remote.local == Local::Kept && fell_back.is_none() => {
                     if !matches!(error, StoreError::ObjectsBusy) {
-                        tracing::warn!(object = %remote.object, %error, "local disk is read first for a while");
+                        tracing::warn!(object = %remote.object, %error, "object read failed; temporarily preferring local disk");
                         self.tiers.object_failed(topic);
                     }
                     fell_back = Some(ReadFirst::Disk);
                 }
-                // Deleted meanwhile, or offloaded once more: looked at again.
+                // The ledger was deleted or offloaded again in the meantime, so retry.
                 Err(_) if self.has_changed(&remote)? => {}
                 Err(error) if batch.found.last.is_none() => return Err(damage.unwrap_or(error)),
-                // The next read begins with it, and tells.
+                // The next read starts at the failing entry and reports the error.
                 Err(_) => return Ok(()),
             }
         }
@@ -228,7 +231,7 @@ impl Log {
         objects.reader.read(remote, entry, batch)
     }
 
-    /// Whether a ledger is gone, or has another object than when a read found it.
+    /// Returns whether the ledger was deleted or its object was replaced since the read located it.
     fn has_changed(&self, remote: &Remote) -> Result<bool, StoreError> {
         let object = remote.object;
         if self.is_deleted(object.topic) || self.not_below_floor(object.topic, FIRST).ledger > object.ledger {
@@ -238,7 +241,7 @@ impl Log {
         Ok(row.is_none_or(|row| row.attempt != object.attempt))
     }
 
-    /// The first and the last entry from a position on, wherever they lie.
+    /// Returns the first and last entries at or after `from`, across both tiers.
     pub(crate) fn ends(
         &self,
         topic: TopicId,
@@ -262,7 +265,7 @@ impl Log {
             let Some((gone, ..)) = first_gone(engine, &at, topic, from)? else { return Ok(on_disk) };
             let last = rows::from(engine, &at, topic, from.ledger).rfind(is_gone).transpose()?;
             let (last, row, _) = with_row(engine, &at, topic, last)?
-                .ok_or_else(|| StoreError::damaged("a ledger is offloaded and is not"))?;
+                .ok_or_else(|| StoreError::damaged("the object rows of a topic are inconsistent"))?;
             let last = Position { ledger: last, entry: row.holds.entries.saturating_sub(1) };
             Ok(Some(match on_disk {
                 Some((first, on_disk)) => (first.min(begin(gone)), on_disk.max(last)),
@@ -271,23 +274,24 @@ impl Log {
         })
     }
 
-    /// What lies at and behind a position, wherever that is: each entry on disk, and each row of a ledger, says how much
-    /// came before it. `before_inside` tells that of an entry of which only the object is left.
+    /// Counts the entries at and after `from` across both tiers, using the cumulative counts stored in each
+    /// local entry and each ledger row. `before_inside` supplies those counts for an entry inside a
+    /// remote-only ledger.
     pub(crate) fn count_from(
         &self,
         topic: TopicId,
         from: Position,
         before_inside: impl FnOnce(&layout::Row, &ObjectRow) -> Counts,
     ) -> Result<Counts, StoreError> {
-        /// What the topic had taken before something.
+        /// The topic's cumulative counts before the start position.
         enum Before {
             Known(Counts),
-            /// Before an entry of a ledger of which only the object is left.
+            /// The start position is inside a remote-only ledger.
             Inside(layout::Row, ObjectRow),
         }
         let found = self.disk.read(|engine| {
             let at = engine.snapshot();
-            // After the snapshot, as above.
+            // Check after taking the snapshot, as in `read_into`.
             let offloaded = self.tiers.at(topic, from.ledger).is_some();
             let gone = if offloaded { first_gone(engine, &at, topic, from)? } else { None };
             let mut runs = at.range(&engine.entries, on_disk(topic, from, Bound::Included(LAST)));
@@ -338,8 +342,9 @@ impl Log {
         Ok(through.since(before))
     }
 
-    /// What a topic had taken before an entry of which only the object is left. If that cannot be read now, entries
-    /// are right and the rest is what they have on average: whoever asks how much is left gets an answer.
+    /// Returns the topic's cumulative counts before an entry of a remote-only ledger. If the object cannot be
+    /// read, the entry count is exact and the other counts are estimated from averages, so that backlog
+    /// queries still succeed.
     pub(crate) fn before_inside(
         &self,
         topic: TopicId,
@@ -355,7 +360,8 @@ impl Log {
     }
 }
 
-/// What a topic had taken before an entry, if those of its ledger are all alike.
+/// Estimates the topic's cumulative counts before an entry, assuming that all entries of its ledger have the
+/// same size.
 pub(crate) fn average_before(at: Position, row: &layout::Row) -> Counts {
     let share = |of: u64| {
         let share = u128::from(of) * u128::from(at.entry) / u128::from(row.holds.entries.max(1));

@@ -1,4 +1,5 @@
-//! Variables of the clouds' own tools: which ones a store reads, and how a credentials file overrides the environment.
+//! Cloud provider environment variables: which ones each object store uses, and how a credentials file
+//! overrides the environment.
 
 use std::io::Read as _;
 
@@ -11,10 +12,10 @@ use weir_text::Encoding;
 
 use super::place::{Address, Kind};
 
-/// A name and a value.
+/// A variable's name and value.
 pub(super) type Variable = (String, String);
 
-/// What a variable sets.
+/// The purpose of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Credentials,
@@ -22,16 +23,16 @@ pub(super) enum Role {
     Region,
     Client(ClientConfigKey),
     Other,
-    /// Credentials in a form that weir does not read, with the reason.
+    /// Credentials in a form that weir does not support, with the reason.
     Unsupported(&'static str),
 }
 
-const NO_PROFILES: &str = "profiles are not supported; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or unset it \
-    to use the role of the machine";
+const NO_PROFILES: &str = "profiles are not supported; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or unset it to use the \
+     instance role";
 const NO_CONNECTION_STRINGS: &str =
     "connection strings are not supported; set AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY";
 
-/// Variables that name a file which `object_store` reads itself, as plain UTF-8.
+/// Variables that name a file that `object_store` reads itself, as plain UTF-8.
 const FILES: [&str; 6] = [
     "AWS_WEB_IDENTITY_TOKEN_FILE",
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
@@ -42,13 +43,15 @@ const FILES: [&str; 6] = [
 ];
 
 impl Address {
-    /// Returns the variables for this store, the strongest last. `file` holds those of a credentials file, if one is set.
+    /// Returns the variables for this object store, in ascending precedence. `file` holds the variables of
+    /// the credentials file, if one is configured.
     ///
-    /// Credentials, endpoint and region each come whole from one place: if the file has a key, the environment's
-    /// session token is not used. An empty value unsets a variable.
+    /// Credentials, endpoint and region are each taken from a single source: if the file has a key, the
+    /// environment's session token is not used. An empty value unsets a variable.
     ///
     /// # Errors
-    /// When the store would be called with other credentials than the operator meant.
+    /// Fails if the object store would be accessed with credentials other than those that the operator
+    /// intended.
     pub fn variables(
         &self,
         environment: Vec<Variable>,
@@ -60,7 +63,7 @@ impl Address {
         if let Some(file) = &file {
             self.check_file(file)?;
         }
-        // Secrets that are copied from files often keep their line end.
+        // Secrets that are copied from files often have a trailing newline.
         let trimmed = |(name, value): Variable| (name, value.trim_end_matches(['\r', '\n']).to_owned());
         let mut variables: Vec<Variable> = environment.into_iter().map(trimmed).collect();
         let file = file.unwrap_or_default();
@@ -79,7 +82,7 @@ impl Address {
         Ok(variables)
     }
 
-    /// What a variable sets for this store; `None` if the store does not read it.
+    /// Returns the purpose of a variable, or `None` if this object store does not use it.
     pub(super) fn role(&self, name: &str) -> Option<Role> {
         let key = name.to_ascii_lowercase();
         Some(match (&self.kind, name) {
@@ -126,7 +129,8 @@ impl Address {
         })
     }
 
-    /// Refuses a file whose credentials are incomplete or not recognised, since others would be used instead.
+    /// Rejects a file whose credentials are incomplete or unrecognised, because other credentials would be
+    /// used instead.
     fn check_file(&self, file: &[Variable]) -> Result<(), String> {
         self.check_supported(file)?;
         let last = |name: &str| file.iter().rfind(|(known, _)| known == name).map(|(_, value)| value);
@@ -141,7 +145,7 @@ impl Address {
                 "the file has no {missing}; its credentials are not mixed with the environment's"
             ));
         }
-        // A line of base64 alone reads as a name without a value, and must not be shown.
+        // A bare line of base64 parses as a name without a value, and must not be logged.
         let set = file.iter().filter(|(_, value)| !value.trim_matches('=').is_empty());
         let (known, unknown): (Vec<&str>, Vec<&str>) =
             set.map(|(name, _)| name.as_str()).partition(|name| self.role(name).is_some());
@@ -150,17 +154,18 @@ impl Address {
         if !self.has_credentials(file) {
             if let Some(name) = unknown.iter().find(is_secret) {
                 return Err(format!(
-                    "the file has no credentials for {self}: {name} is not a name that this store reads"
+                    "the file has no credentials for {self}: {name} is not a variable that this \
+                         object store uses"
                 ));
             }
             if known.is_empty() {
-                return Err(format!("the file sets no variable that {self} reads"));
+                return Err(format!("the file sets no variable that {self} uses"));
             }
         }
         if !unknown.is_empty() {
             warn!(
                 names = unknown.join(", "),
-                "the object store ignores these variables of the credentials file"
+                "ignoring variables in the credentials file that the object store does not use"
             );
         }
         Ok(())
@@ -184,25 +189,26 @@ impl Address {
         Ok(())
     }
 
-    /// Refuses what `object_store` would panic on, or report without its cause.
+    /// Rejects values that would make `object_store` panic or fail without stating the cause.
     fn check_value(&self, (name, value): &Variable) -> Result<(), String> {
         let is_document = name == "GOOGLE_SERVICE_ACCOUNT_KEY"
             || self.role(name) == Some(Role::Client(ClientConfigKey::ProxyCaCertificate));
         if !is_document && value.contains(weir_text::needs_escape) {
-            return Err(format!("{name} holds a line break or another invisible character"));
+            return Err(format!("{name} contains a line break or another invisible character"));
         }
         if name == "AWS_ACCESS_KEY_ID" && !value.is_ascii() {
-            return Err(format!("{name} holds a character that is not ASCII"));
+            return Err(format!("{name} contains a non-ASCII character"));
         }
         let mut head = Vec::new();
-        // A file that cannot be read is reported when it is used.
+        // An unreadable file is reported when it is used.
         if FILES.contains(&name.as_str())
             && std::fs::metadata(value).is_ok_and(|file| file.is_file())
             && std::fs::File::open(value).and_then(|file| file.take(4).read_to_end(&mut head)).is_ok()
             && Encoding::detect(&head) != Ok(Encoding::Utf8)
         {
             return Err(format!(
-                "{name} names {value}, which has a byte order mark or is UTF-16; save it as UTF-8 without one"
+                "{name} refers to {value}, which has a byte order mark or is UTF-16; save it as \
+                     UTF-8 without a byte order mark"
             ));
         }
         Ok(())
@@ -219,7 +225,7 @@ pub(super) mod tests {
 
     const KEYS: &str = "AWS_ACCESS_KEY_ID=env AWS_SECRET_ACCESS_KEY=env";
 
-    /// Reads `NAME=value` words.
+    /// Parses space-separated `NAME=value` assignments.
     pub(in crate::offload) fn variables(words: &str) -> Vec<Variable> {
         let pairs = words.split(' ').filter_map(|word| word.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
@@ -230,7 +236,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn credentials_endpoint_and_region_each_come_from_one_place() {
+    fn credentials_endpoint_and_region_each_come_from_one_source() {
         let of_file = "AWS_ACCESS_KEY_ID=file AWS_SECRET_ACCESS_KEY=file";
         for (to, environment, file, expected) in [
             ("s3://b", &*format!("{KEYS} AWS_SESSION_TOKEN=env AWS_PROFILE= HOME=/"), Some(of_file), of_file),
@@ -262,7 +268,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn other_credentials_are_never_used_silently() {
+    fn unintended_credentials_are_never_used_silently() {
         let marked = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&marked, "\u{feff}{}").unwrap();
         let marked = format!("GOOGLE_APPLICATION_CREDENTIALS={}", marked.path().display());
@@ -277,15 +283,15 @@ pub(super) mod tests {
                 "s3://b",
                 KEYS,
                 Some("AWS_REGION=r ACCESS_KEY=file"),
-                "ACCESS_KEY is not a name that this store",
+                "ACCESS_KEY is not a variable that this object store",
             ),
-            ("s3://b", KEYS, Some(""), "the file sets no variable that s3://b reads"),
-            ("s3://b", "AWS_ACCESS_KEY_ID=a\nb", None, "AWS_ACCESS_KEY_ID holds a line break"),
+            ("s3://b", KEYS, Some(""), "the file sets no variable that s3://b uses"),
+            ("s3://b", "AWS_ACCESS_KEY_ID=a\nb", None, "AWS_ACCESS_KEY_ID contains a line break"),
             (
                 "s3://b",
                 "AWS_ACCESS_KEY_ID=ＩＤ",
                 None,
-                "AWS_ACCESS_KEY_ID holds a character that is not ASCII",
+                "AWS_ACCESS_KEY_ID contains a non-ASCII character",
             ),
             ("azure://c", "AZURE_STORAGE_CONNECTION_STRING=s", None, "connection strings are not supported"),
             ("gs://b", &marked, None, "has a byte order mark"),

@@ -1,4 +1,4 @@
-//! Rows beside cursors: kept, paged, written together or not at all, gone with what they belong to.
+//! Quarantine row tests: persistence, paging, atomicity with the cursor, and deletion.
 
 use std::io;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ fn places(store: &Store, topic: TopicId, subscription: &str) -> Vec<MessagePlace
 }
 
 #[test]
-fn rows_are_kept_by_subscription_and_read_in_pages() {
+fn rows_are_stored_per_subscription_and_read_in_pages() {
     let folder = tempfile::tempdir().unwrap();
     let all: Vec<_> = (0..10).map(|n| (at(n / 2, (n % 2) as u32), Some(row(n as u32)))).collect();
     {
@@ -61,7 +61,7 @@ fn rows_are_kept_by_subscription_and_read_in_pages() {
         put(&store, A, "s", 9, &all);
         put(&store, A, "ss", 1, &[(at(1, 0), Some(row(1)))]);
         put(&store, B, "s", 2, &[(at(2, 0), Some(row(2)))]);
-        // As at the end of the process: nothing more is said.
+        // Close the store without an explicit sync, as at process exit.
     }
     let store = open(&folder);
     let records = store.records();
@@ -83,7 +83,7 @@ fn rows_are_kept_by_subscription_and_read_in_pages() {
 }
 
 #[test]
-fn rows_go_with_their_subscription_and_their_topic() {
+fn rows_are_deleted_with_their_subscription_or_topic() {
     let folder = tempfile::tempdir().unwrap();
     {
         let store = open(&folder);
@@ -100,9 +100,9 @@ fn rows_go_with_their_subscription_and_their_topic() {
     assert_eq!((places(&store, A, "other").len(), places(&store, B, "s").len()), (0, 2));
 }
 
-/// A cursor and its rows are written together, wherever the write fails.
+/// A cursor and its rows are written atomically, wherever the write fails.
 #[test]
-fn a_write_that_fails_leaves_cursor_and_rows_in_agreement() {
+fn failed_write_leaves_cursor_and_rows_consistent() {
     for point in [Point::Write, Point::Written] {
         let folder = tempfile::tempdir().unwrap();
         let fails = Arc::new(AtomicBool::new(false));

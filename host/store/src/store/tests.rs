@@ -1,4 +1,4 @@
-//! The store as its callers see it: positions, order, ledgers, reading, reopening, deleting, failing.
+//! Store tests through the public API: positions, ordering, ledgers, reads, reopening, deletion and failures.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -60,7 +60,7 @@ fn send(log: &dyn EntryLog, topic: TopicId, bytes: &[u8], messages: u32, answers
 }
 
 fn wait(answers: &Receiver<Answer>) -> Answer {
-    answers.recv_timeout(TIMEOUT).expect("every append is answered")
+    answers.recv_timeout(TIMEOUT).expect("every append completes")
 }
 
 fn append(store: &Store, topic: TopicId, bytes: &[u8], messages: u32) -> Answer {
@@ -77,7 +77,7 @@ fn payloads(store: &Store, topic: TopicId) -> Vec<String> {
     everything(store, topic).iter().map(|entry| String::from_utf8(entry.bytes.to_vec()).unwrap()).collect()
 }
 
-/// Forgets a topic and removes what it had.
+/// Marks a topic as deleted and removes its data.
 fn delete(store: &Store, topic: TopicId) {
     store.entries().forget(topic).unwrap();
     assert!(store.entries().remove(topic, &|| true).unwrap());

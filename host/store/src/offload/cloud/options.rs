@@ -1,4 +1,5 @@
-//! `object_store`'s client options (`AWS_PROXY_URL`, `AZURE_TIMEOUT`, …), applied to weir's HTTP client or refused.
+//! HTTP client options of `object_store` (`AWS_PROXY_URL`, `AZURE_TIMEOUT`, …). Each is either applied to
+//! weir's HTTP client or rejected.
 
 use std::time::Duration;
 
@@ -11,12 +12,12 @@ use crate::offload::variables::{Role, Variable};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The options that are set. Has no `Debug`: the proxy's address may hold a password.
+/// The configured options. It does not implement `Debug`, because the proxy URL may contain a password.
 #[derive(Clone, Default)]
 pub(super) struct Options {
     /// Plain HTTP is allowed unless `…_ALLOW_HTTP` is false.
     pub(super) https_only: bool,
-    /// For a whole request, instead of weir's own limits.
+    /// Timeout for a whole request. It replaces weir's own limits.
     pub(super) timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
     read_timeout: Option<Duration>,
@@ -31,7 +32,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Reads the options among `variables`; a later one wins. An error names the variable.
+    /// Parses the options in `variables`. Later values take precedence. An error names the variable.
     pub(super) fn of(address: &Address, variables: &[Variable]) -> Result<Self, String> {
         let mut options = Self::default();
         for (name, value) in variables {
@@ -41,12 +42,12 @@ impl Options {
                     .map_err(|reason| format!("{name} cannot be used: {reason}"))?;
             }
         }
-        // offload.endpoint comes last, and replaces the others.
+        // offload.endpoint comes last and overrides the other endpoint variables.
         let mut endpoints = variables.iter().filter(|(name, _)| address.role(name) == Some(Role::Endpoint));
         if let Some((name, endpoint)) = endpoints.next_back() {
             let url = http_url(endpoint).map_err(|reason| format!("{name} cannot be used: {reason}"))?;
             if options.https_only && url.scheme() == "http" {
-                return Err("the endpoint is plain HTTP, and ALLOW_HTTP is false".to_owned());
+                return Err("the endpoint uses plain HTTP, but ALLOW_HTTP is false".to_owned());
             }
         }
         Ok(options)
@@ -81,9 +82,9 @@ impl Options {
                     .ok_or("expected the text of a PEM certificate")?;
             }
             Key::UserAgent => self.user_agent = Some(header()?),
-            // `object_store` puts it into the requests itself.
+            // `object_store` adds this header to requests itself.
             Key::DefaultContentType => drop(header()?),
-            // False only permits HTTP/2.
+            // A value of false permits HTTP/2 but does not require it.
             Key::Http1Only => drop(flag(value)?),
             Key::Http2Only | Key::Http2KeepAliveWhileIdle | Key::RandomizeAddresses if !flag(value)? => {}
             _ if key.as_ref().starts_with("http2") => return Err("weir does not support HTTP/2".to_owned()),
@@ -118,7 +119,7 @@ impl Options {
     }
 }
 
-/// A boolean as `object_store` reads it.
+/// Parses a boolean as `object_store` does.
 fn flag(value: &str) -> Result<bool, String> {
     match &*value.to_ascii_lowercase() {
         "1" | "true" | "on" | "yes" | "y" => Ok(true),
@@ -127,7 +128,7 @@ fn flag(value: &str) -> Result<bool, String> {
     }
 }
 
-/// The error does not quote the address, which may hold a password.
+/// The error does not quote the URL, which may contain a password.
 fn http_url(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     url.filter(|_| text.bytes().all(|byte| byte.is_ascii_graphic()))
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_those_of_the_stores_own_cloud() {
+    fn only_options_of_the_addressed_provider_apply() {
         let all =
             "AWS_TIMEOUT=1s AZURE_TIMEOUT=2s GOOGLE_TIMEOUT=3s AWS_HTTP1_ONLY=true AWS_HTTP2_ONLY=false";
         for (to, seconds) in [("s3://b", 1), ("azure://c", 2), ("gs://b", 3)] {
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_cannot_be_honoured_is_refused() {
+    fn unsupported_or_invalid_options_are_rejected() {
         for (words, expected) in [
             ("AWS_HTTP2_ONLY=true", "AWS_HTTP2_ONLY cannot be used: weir does not support HTTP/2"),
             ("AWS_HTTP2_MAX_FRAME_SIZE=16384", "weir does not support HTTP/2"),

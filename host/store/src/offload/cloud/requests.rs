@@ -1,4 +1,5 @@
-//! HTTP transport for `object_store`, on the client that the rest of weir uses. Its own would bring a second one, with HTTP/2.
+//! HTTP transport for `object_store`, on the HTTP client that the rest of weir uses. The built-in transport
+//! would add a second client, with HTTP/2.
 
 use std::error::Error as _;
 use std::pin::{Pin, pin};
@@ -22,20 +23,22 @@ use super::PART_BYTES;
 use super::options::Options;
 use crate::traffic::Traffic;
 
-/// How long a request that fails is repeated.
+/// How long a failing request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// A request times out when it has neither sent nor received anything for this long …
+/// A request times out when it has neither sent nor received anything for this long.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// … and in any case after that time plus a second for each this many bytes sent: several parts share a link that may be slow.
+/// Minimum upload rate in bytes per second. A request's total timeout is [`IDLE_TIMEOUT`] plus its body size
+/// divided by this rate. The rate is low because several parts share a link that may be slow.
 const SLOWEST_BYTES: u64 = 32 << 10;
 
-/// The time between two pieces of a body while appends come first: some 6 MB a second, and part, then.
+/// Delay between two buffers of a request body while appends have priority. This limits each part to about 6
+/// MB/s.
 const REST: Duration = Duration::from_millis(2);
 
-/// When `object_store` repeats a request. Time ends the retries, never their number.
+/// Returns the retry configuration of `object_store`. Retries are limited by time, never by their number.
 pub(super) fn retry_config() -> RetryConfig {
     RetryConfig {
         backoff: BackoffConfig { init_backoff: FIRST_BACKOFF, max_backoff: MAX_BACKOFF, base: 3.0 },
@@ -50,7 +53,7 @@ pub(super) struct Requests {
     options: Options,
     idle_timeout: Duration,
     traffic: Arc<Traffic>,
-    /// The first failure since the server last responded.
+    /// Time of the first failure since the server last responded.
     unreachable_since: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -60,12 +63,12 @@ impl Requests {
         Ok(Self { client, options, idle_timeout, traffic, unreachable_since: Arc::default() })
     }
 
-    /// A request that `object_store` does not make itself.
+    /// Builds a GET request that `object_store` cannot make itself.
     pub(super) fn get(&self, url: reqwest::Url) -> reqwest::RequestBuilder {
         self.client.get(url).timeout(self.idle_timeout)
     }
 
-    /// Makes one attempt.
+    /// Makes one attempt, subject to the idle timeout.
     async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let progress = Arc::new(Mutex::new(Instant::now()));
         let mut exchange = pin!(self.exchange(request, &progress));
@@ -82,7 +85,7 @@ impl Requests {
         }
     }
 
-    /// Sends a request and reads the response. Sets `progress` whenever bytes move.
+    /// Sends a request and reads the response. Updates `progress` whenever bytes are transferred.
     async fn exchange(
         &self,
         request: HttpRequest,
@@ -100,7 +103,7 @@ impl Requests {
         *request.body_mut() = Some(reqwest::Body::wrap(body));
         let mut answer = self.client.execute(request).await.map_err(error)?;
         let (status, headers) = (answer.status(), answer.headers().clone());
-        // What is asked for at a time fits into memory, and is wanted whole.
+        // Each response fits into memory, and callers need all of it.
         let mut body = Vec::with_capacity(answer.content_length().unwrap_or(0).min(PART_BYTES) as usize);
         while let Some(chunk) = answer.chunk().await.map_err(error)? {
             *progress.lock() = Instant::now();
@@ -117,9 +120,10 @@ impl Requests {
         Ok(response)
     }
 
-    /// Makes one attempt, and gives its error the kind that tells `object_store` whether to repeat it.
+    /// Makes one attempt and sets the error kind, which determines whether `object_store` retries.
     ///
-    /// Once the server has been unreachable for a whole retry period, requests fail at once, so that reads can fall back to disk.
+    /// Once the server has been unreachable for a whole retry period, requests fail immediately, so that
+    /// reads can fall back to disk.
     async fn attempt_and_classify(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let result = self.attempt(request).await;
         let mut since = self.unreachable_since.lock();
@@ -145,9 +149,10 @@ impl fmt::Debug for Requests {
 
 impl HttpConnector for Requests {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // The store and each source of credentials are different servers.
+        // The object store and each credential provider are different servers.
         let mut requests = Self { unreachable_since: Arc::default(), ..self.clone() };
-        // `object_store` allows plain HTTP for the machine's own source of credentials, whatever is set.
+        // `object_store` allows plain HTTP for the instance's own credential provider, regardless of the
+        // configuration.
         if self.options.https_only
             && options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true")
         {
@@ -164,9 +169,9 @@ impl HttpConnector for Requests {
 impl HttpService for Requests {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         match self.attempt_and_classify(request.clone()).await {
-            // A time-out may use up the whole retry period, after which `object_store` repeats nothing.
+            // A timeout can use up the whole retry period, after which `object_store` would not retry.
             Err(error) if error.kind() == HttpErrorKind::Timeout => {
-                tracing::info!(%error, "repeating a request to the object store");
+                tracing::info!(%error, "retrying an object store request after a timeout");
                 self.attempt_and_classify(request).await
             }
             result => result,
@@ -174,7 +179,7 @@ impl HttpService for Requests {
     }
 }
 
-/// What is sent, piece by piece: between two of them the machine is left to appends, as long as they come first.
+/// Request body that pauses between buffers while appends have priority.
 struct Paced {
     body: HttpRequestBody,
     traffic: Arc<Traffic>,
@@ -207,17 +212,17 @@ impl Body for Paced {
     }
 }
 
-/// What `object_store` tries again depends on the kind.
+/// Converts a client error. Its kind determines whether `object_store` retries.
 fn error(error: reqwest::Error) -> HttpError {
     let kind = match &error {
         error if error.is_builder() || error.is_redirect() => HttpErrorKind::Unknown,
         error if error.is_connect() => HttpErrorKind::Connect,
         error if error.is_timeout() => HttpErrorKind::Timeout,
-        // Repeated for any method, which is safe because an object's name is never used twice.
+        // Retried for any method, which is safe because object names are never reused.
         _ => HttpErrorKind::Request,
     };
     let error = error.without_url();
-    // Its own words are the same whatever has happened.
+    // Add the root cause, because reqwest's own message is the same for all failures.
     match iter::successors(error.source(), |cause| (*cause).source()).last() {
         Some(cause) => HttpError::new(kind, io::Error::other(format!("{error}: {cause}"))),
         None => HttpError::new(kind, error),
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_timed_out_is_repeated() {
+    async fn timed_out_request_is_retried() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let request = request(&listener);
         let server = std::thread::spawn(move || {
@@ -254,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_stays_unreachable_is_not_retried() {
+    async fn unreachable_server_is_not_retried_after_the_retry_period() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let request = request(&listener);
         let server = std::thread::spawn(move || listener.incoming().take(2).for_each(drop));

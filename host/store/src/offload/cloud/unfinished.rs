@@ -1,7 +1,7 @@
-//! Which objects were begun in parts and never finished: S3 and GCS keep those, and have them paid, until they are given
-//! up. `object_store` does not ask for them, but signs the request.
+//! Listing of incomplete multipart uploads. S3 and GCS retain and bill for them until they are aborted.
+//! `object_store` cannot list them, but it signs the request.
 //!
-//! Source: `ListMultipartUploads` of S3's API, which GCS's XML API has too.
+//! Source: `ListMultipartUploads` of the S3 API, which the GCS XML API also implements.
 
 use std::error::Error;
 
@@ -12,7 +12,7 @@ use super::requests::IDLE_TIMEOUT;
 use super::{Cloud, part};
 use crate::store::StoreError;
 
-/// Tells the name of each, and what its upload is called.
+/// Calls `visit` with the object name and upload ID of each incomplete upload.
 pub(super) fn list(
     cloud: &Cloud,
     each: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
@@ -23,9 +23,9 @@ pub(super) fn list(
         let query = [("uploads", String::new()), ("prefix", format!("{}/", cloud.folder))];
         let query = SignedUrlOptions::new().with_query(query.into_iter().chain(after));
         let page = cloud.wait(async move {
-            // The bucket itself.
+            // The empty path addresses the bucket itself.
             let url = signer.signed_url_opts(Method::GET, &Path::default(), IDLE_TIMEOUT, &query).await?;
-            // The address has the signature.
+            // The URL contains the signature.
             let failed = |error: reqwest::Error| generic(error.without_url());
             let answer = client.get(url).send().await.map_err(failed)?;
             let status = answer.status();
@@ -43,7 +43,7 @@ pub(super) fn list(
 }
 
 fn generic(source: impl Into<Box<dyn Error + Send + Sync>>) -> object_store::Error {
-    object_store::Error::Generic { store: "listing what was not finished", source: source.into() }
+    object_store::Error::Generic { store: "ListMultipartUploads", source: source.into() }
 }
 
 fn unfinished(page: &str) -> impl Iterator<Item = (String, String)> {
@@ -54,7 +54,7 @@ fn unfinished(page: &str) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// What asks for the next page; nothing behind the last.
+/// Returns the query parameters for the next page, or none after the last page.
 fn next(page: &str) -> Vec<(&'static str, String)> {
     let marker = |to, from| part(page, from).map(|marker| (to, text(marker)));
     let markers = [marker("key-marker", "NextKeyMarker"), marker("upload-id-marker", "NextUploadIdMarker")];
@@ -62,7 +62,7 @@ fn next(page: &str) -> Vec<(&'static str, String)> {
     markers.into_iter().flatten().filter(|(_, marker)| !is_last && !marker.is_empty()).collect()
 }
 
-/// XML as the text that it stands for.
+/// Unescapes XML text.
 fn text(xml: &str) -> String {
     let characters =
         [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&#34;", "\""), ("&#39;", "'")];
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_names_uploads_and_the_next_page() {
+    fn parses_uploads_and_next_page_markers() {
         let page = "<?xml version=\"1.0\"?><ListMultipartUploadsResult><Bucket>b</Bucket><KeyMarker></KeyMarker>\
             <NextKeyMarker>a&amp;b/7-1-0000000000000001.ledger</NextKeyMarker>\
             <NextUploadIdMarker>two</NextUploadIdMarker><IsTruncated>true</IsTruncated>\

@@ -1,4 +1,4 @@
-//! What one topic gets in bulk is written beside what the others get.
+//! Tests of the bulk writer, which writes one topic's large groups concurrently with other topics' appends.
 
 use std::thread;
 
@@ -7,14 +7,14 @@ use crate::files::WORTH_A_WRITE;
 use crate::ledgers::Roll;
 use crate::writer::{Queue, Writer};
 
-/// So long it is waited for what is not to happen.
+/// How long to wait for an event that must not happen.
 const IN_VAIN: Duration = Duration::from_millis(100);
 
-/// A store in which a bulk of `A` is under way until it is told how to end.
+/// A store in which a bulk write of topic `A` is blocked until the test supplies its result.
 struct Stuck {
     store: Store,
     queue: Arc<Queue>,
-    /// The next write of the writer fails, once something is sent here.
+    /// Sending here makes the main writer's next write fail.
     fail: Sender<()>,
     end: Sender<io::Result<()>>,
     sender: Sender<Answer>,
@@ -27,7 +27,7 @@ impl Stuck {
         let (folder, (entered, inside), (end, ends)) = (folder(), unbounded(), unbounded());
         let (fail, fails) = unbounded();
         let faults = Faults::new(move |point| match (point, thread::current().name()) {
-            // Nobody listens after the first time.
+            // Blocks only once, because the receiver is dropped afterwards.
             (Point::Write, Some("weir-store-bulk")) if entered.send(()).is_ok() => {
                 ends.recv_timeout(TIMEOUT).unwrap()
             }
@@ -40,7 +40,7 @@ impl Stuck {
         append(&store, A, b"first", 1).unwrap();
         let (log, (sender, answers)) = (store.entries(), unbounded());
         let bulk = sender.clone();
-        // As one group.
+        // Queue both appends as one group.
         let both = move |writer: &mut Writer| {
             log.append(B, Bytes::from_static(b"first"), 1, Box::new(drop));
             send(&*log, A, &[b'x'; WORTH_A_WRITE], 1, &bulk);
@@ -57,7 +57,7 @@ impl Stuck {
 }
 
 #[test]
-fn others_do_not_wait_for_it_and_its_own_topic_does() {
+fn bulk_write_blocks_only_its_own_topic() {
     let stuck = Stuck::new();
     send(&*stuck.store.entries(), A, b"a", 1, &stuck.sender);
     append(&stuck.store, B, b"meanwhile", 1).unwrap();
@@ -68,7 +68,7 @@ fn others_do_not_wait_for_it_and_its_own_topic_does() {
 }
 
 #[test]
-fn a_ledger_is_closed_behind_it() {
+fn rollover_waits_for_the_bulk_write() {
     let stuck = Stuck::new();
     let (tell, rolled) = unbounded();
     stuck.queue.run(Box::new(move |writer| tell.send(writer.roll(A, Roll::Now)).unwrap()));
@@ -80,7 +80,7 @@ fn a_ledger_is_closed_behind_it() {
 }
 
 #[test]
-fn when_it_fails_its_topic_goes_on_in_a_new_ledger() {
+fn topic_continues_in_a_new_ledger_after_a_failed_bulk_write() {
     let stuck = Stuck::new();
     send(&*stuck.store.entries(), A, b"a", 1, &stuck.sender);
     stuck.end.send(Err(io::ErrorKind::StorageFull.into())).unwrap();
@@ -90,9 +90,9 @@ fn when_it_fails_its_topic_goes_on_in_a_new_ledger() {
 }
 
 #[test]
-fn a_write_that_panics_has_failed() {
+fn panic_in_a_bulk_write_is_reported_as_a_failure() {
     let Stuck { store, end, answers, _folder, .. } = Stuck::new();
-    // It expects to be told.
+    // Dropping the sender makes the fault hook panic.
     drop(end);
     assert!(wait(&answers).unwrap_err().to_string().contains("panicked"));
     append(&store, A, b"a", 1).unwrap();
@@ -100,7 +100,7 @@ fn a_write_that_panics_has_failed() {
 }
 
 #[test]
-fn it_is_kept_when_the_writer_fails_meanwhile() {
+fn bulk_write_survives_a_concurrent_failure_of_the_main_writer() {
     let stuck = Stuck::new();
     append(&stuck.store, B, b"behind the first", 1).unwrap();
     stuck.fail.send(()).unwrap();
@@ -117,7 +117,7 @@ fn it_is_kept_when_the_writer_fails_meanwhile() {
 }
 
 #[test]
-fn closing_waits_for_it() {
+fn close_waits_for_the_bulk_write() {
     let stuck = Stuck::new();
     send(&*stuck.store.entries(), A, b"a", 1, &stuck.sender);
     stuck.queue.close();
@@ -127,12 +127,12 @@ fn closing_waits_for_it() {
 }
 
 #[test]
-fn the_writer_begins_the_ledger_that_it_needs() {
+fn concurrent_writers_allocate_distinct_ledgers() {
     let folder = folder();
     let store = open_rolling(&folder, 1);
     let (log, (sender, answers)) = (store.entries(), unbounded());
     append(&store, A, b"first", 1).unwrap();
-    // The other thread and the writer get to work at the same moment, again and again.
+    // Repeatedly start the bulk writer and the main writer at the same time.
     for _ in 0..50 {
         let (log, sender) = (Arc::clone(&log), sender.clone());
         let both = move |_: &mut Writer| {

@@ -1,4 +1,4 @@
-//! Deleted topics: gone for good, also when the process ends in between.
+//! Topic deletion tests. Deletion is permanent, even if the process exits partway through.
 
 use std::fs;
 use std::time::Instant;
@@ -8,7 +8,7 @@ use crate::layout;
 use crate::offload::testing::noise;
 
 #[test]
-fn a_deleted_topic_is_gone_for_good() {
+fn topic_deletion_is_permanent() {
     let folder = folder();
     {
         let store = open_rolling(&folder, 700);
@@ -35,7 +35,7 @@ fn a_deleted_topic_is_gone_for_good() {
 }
 
 #[test]
-fn a_deletion_that_is_interrupted_goes_on_after_a_restart() {
+fn interrupted_deletion_resumes_after_a_restart() {
     let folder = folder();
     let removed = |store: &Store| store.log.disk.topics().unwrap().deleting.is_empty();
     {
@@ -52,7 +52,7 @@ fn a_deletion_that_is_interrupted_goes_on_after_a_restart() {
         store.records().put_cursor(A, "sub", &CursorState::default()).unwrap();
         store.entries().forget(A).unwrap();
         assert_eq!(everything(&store, A), []);
-        // One step, and the end of the process.
+        // Run one step and then close the store.
         let steps = std::cell::Cell::new(0);
         let once = || steps.replace(steps.get() + 1) == 0;
         assert!(!store.entries().remove(A, &once).unwrap());
@@ -63,36 +63,36 @@ fn a_deletion_that_is_interrupted_goes_on_after_a_restart() {
     assert_eq!(store.entries().forgotten().unwrap(), [A]);
     assert_eq!(everything(&store, A), []);
     assert!(append(&store, A, b"late", 1).is_err());
-    // The next topic takes entries meanwhile.
+    // Another topic accepts entries in the meantime.
     append(&store, B, b"b", 1).unwrap();
     delete(&store, A);
     assert!(removed(&store));
     assert_eq!(store.records().cursors(A).unwrap(), []);
     assert_eq!(payloads(&store, B), ["b"]);
     drop(store);
-    // Seen by a process that knows of no deletion: there is nothing left.
+    // After another restart there is no deletion marker, and no data is left.
     let (store, recovered) = Store::open(folder.path(), Options::default()).unwrap();
     assert_eq!((recovered.topics, everything(&store, A)), (1, vec![]));
 }
 
-/// Writes out what is in memory.
+/// Flushes the memtable of the entries table.
 fn flush(store: &Store) {
     store.log.disk.read(|engine| Ok(engine.entries.rotate_memtable_and_wait()?)).unwrap();
 }
 
-/// Entries of a topic that the engine has, whoever hides them.
+/// Returns the number of a topic's keys in the entries table, including hidden ones.
 fn left(store: &Store, topic: TopicId) -> usize {
     let prefix = layout::topic_key(topic);
     store.log.disk.read(|engine| Ok(engine.entries.prefix(prefix).count())).unwrap()
 }
 
-/// Waits until the files of entries have at most so many bytes.
+/// Waits until the entries table's files total at most `max_bytes` bytes.
 #[track_caller]
 fn wait_for_room(store: &Store, most: u64) {
     let folder = store.log.disk.read(|engine| Ok(engine.entries.path().to_owned())).unwrap();
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        // One that goes meanwhile has none.
+        // A file that is removed concurrently counts as empty.
         let bytes = |file: io::Result<fs::DirEntry>| file.unwrap().metadata().map_or(0, |file| file.len());
         let there: u64 = fs::read_dir(folder.join("tables")).unwrap().map(bytes).sum();
         if there <= most {
@@ -104,8 +104,8 @@ fn wait_for_room(store: &Store, most: u64) {
 }
 
 #[test]
-fn what_is_deleted_gives_its_room_back() {
-    // One by one and small, or the engine would not get them.
+fn deletion_frees_disk_space() {
+    // Append small entries one at a time, so that they go to the engine and not to ledger files.
     const ENTRY: usize = 16_000;
     let folder = folder();
     let store = open_rolling(&folder, 20);
@@ -124,20 +124,20 @@ fn what_is_deleted_gives_its_room_back() {
     delete(&store, A);
     wait_for_room(&store, most(0));
     drop(store);
-    // The journal still has the entries, and that they were removed.
+    // The journal still contains the entries and their tombstones.
     let store = open(&folder);
     assert_eq!(left(&store, A), 0);
 }
 
 #[test]
-fn no_entry_comes_back_when_the_file_that_removed_it_goes() {
+fn dropping_a_tombstone_file_does_not_resurrect_entries() {
     let folder = folder();
     let store = open(&folder);
     for _ in 0..10 {
         append(&store, A, b"a", 1).unwrap();
         append(&store, B, b"b", 1).unwrap();
     }
-    // A file of both, and one that has nothing but removals.
+    // Create one file with both topics' entries, and one with only tombstones.
     flush(&store);
     store.entries().forget(A).unwrap();
     let steps = std::cell::Cell::new(0);

@@ -1,9 +1,9 @@
-//! Entries: order, positions, ledgers, reading, what comes back after reopening.
+//! Entry tests: ordering, positions, ledgers, reads and reopening.
 
 use super::*;
 
 #[test]
-fn what_is_appended_is_read_byte_for_byte() {
+fn appended_bytes_are_read_back_unchanged() {
     let folder = folder();
     let store = open(&folder);
     let large: Vec<u8> = (0..3_000_000_u32).map(|i| i.to_le_bytes()[0] ^ i.to_le_bytes()[2]).collect();
@@ -18,7 +18,7 @@ fn what_is_appended_is_read_byte_for_byte() {
 }
 
 #[test]
-fn done_is_called_in_the_order_of_the_appends() {
+fn callbacks_run_in_append_order() {
     let folder = folder();
     let store = open_rolling(&folder, 300);
     let log = store.entries();
@@ -33,7 +33,7 @@ fn done_is_called_in_the_order_of_the_appends() {
     };
     for topic in [A, B] {
         let stored: Vec<Position> = everything(&store, topic).iter().map(|entry| entry.position).collect();
-        assert_eq!(of(topic), stored, "positions of {topic:?} as answered and as stored");
+        assert_eq!(of(topic), stored, "acknowledged and stored positions of {topic:?}");
         assert!(stored.is_sorted());
     }
     let values: Vec<u32> = everything(&store, B)
@@ -43,13 +43,13 @@ fn done_is_called_in_the_order_of_the_appends() {
     assert_eq!(values, (0..5_000).step_by(3).collect::<Vec<_>>());
 }
 
-/// Entries are stored in runs, and what is required may seem to stand where one ends and the next begins.
+/// Entries are stored in runs, so the required bytes can appear to match across the boundary of two entries.
 #[test]
-fn a_search_finds_the_same_whether_it_is_told_what_is_required_or_not() {
+fn required_bytes_do_not_change_search_results() {
     let folder = folder();
     let store = open_rolling(&folder, 700);
     let (sender, answers) = unbounded();
-    // All texts of a few letters, in an order that is none.
+    // Varied strings of a few letters, in pseudo-random order.
     let entry = |n: usize| -> Vec<u8> { (0..n % 23).map(|at| b"abc"[n * 7 % (at + 5) % 3]).collect() };
     (0..2_000).for_each(|n| send(&*store.entries(), A, &entry(n), 1, &sender));
     let positions: Vec<Position> = (0..2_000).map(|_| wait(&answers).unwrap()).collect();
@@ -72,7 +72,7 @@ fn a_search_finds_the_same_whether_it_is_told_what_is_required_or_not() {
 }
 
 #[test]
-fn a_ledger_rolls_and_its_entries_count_from_zero() {
+fn entry_ids_restart_at_zero_after_rollover() {
     let folder = folder();
     let store = open_rolling(&folder, 3);
     let positions: Vec<(u64, u64)> = (0..8)
@@ -85,7 +85,7 @@ fn a_ledger_rolls_and_its_entries_count_from_zero() {
 }
 
 #[test]
-fn ledgers_are_never_reused_and_a_start_begins_new_ones() {
+fn ledger_ids_are_never_reused_across_restarts() {
     let folder = folder();
     let mut seen = Vec::new();
     for _ in 0..3 {
@@ -99,7 +99,7 @@ fn ledgers_are_never_reused_and_a_start_begins_new_ones() {
 }
 
 #[test]
-fn reading_goes_across_ledgers_and_stops_at_its_limits() {
+fn reads_span_ledgers_and_respect_limits() {
     let folder = folder();
     let store = open_rolling(&folder, 2);
     let positions: Vec<Position> =
@@ -111,16 +111,16 @@ fn reading_goes_across_ledgers_and_stops_at_its_limits() {
     assert_eq!(read(positions[1], 4, usize::MAX), positions[1..5]);
     assert_eq!(read(positions[3], usize::MAX, usize::MAX), positions[3..]);
     assert_eq!(read(positions[0], 100, 11), positions[..2], "two entries of 4 bytes fit into 11");
-    assert_eq!(read(positions[0], 100, 0), positions[..1], "the first one is given whatever its size");
+    assert_eq!(read(positions[0], 100, 0), positions[..1], "the first entry is returned regardless of its size");
     assert_eq!(read(positions[0], 0, 100), []);
     let beyond = Position { entry: positions[6].entry + 1, ..positions[6] };
     assert_eq!(read(beyond, 100, 100), []);
     let between = Position { entry: 99, ..positions[1] };
-    assert_eq!(read(between, 1, 100), positions[2..3], "a position that is not there means the next");
+    assert_eq!(read(between, 1, 100), positions[2..3], "a missing position resolves to the next entry");
 }
 
 #[test]
-fn a_topic_does_not_see_its_neighbours() {
+fn topics_are_isolated() {
     let folder = folder();
     let store = open(&folder);
     append(&store, B, b"b", 1).unwrap();
@@ -132,7 +132,7 @@ fn a_topic_does_not_see_its_neighbours() {
 }
 
 #[test]
-fn bounds_and_counts_follow_the_entries() {
+fn bounds_and_counts_match_the_entries() {
     let folder = folder();
     let store = open_rolling(&folder, 2);
     let positions: Vec<Position> = (1..=5).map(|i| append(&store, A, &[0; 10], i).unwrap()).collect();
@@ -149,7 +149,7 @@ fn bounds_and_counts_follow_the_entries() {
 }
 
 #[test]
-fn all_is_there_after_reopening() {
+fn all_data_survives_reopening() {
     let folder = folder();
     let cursor = CursorState {
         mark_delete: Some(Position { ledger: 0, entry: 3 }),
@@ -173,5 +173,5 @@ fn all_is_there_after_reopening() {
     assert_eq!(store.records().get("topics", "a").unwrap(), Some("A".to_owned()));
     assert_eq!(store.records().cursors(A).unwrap(), [("sub".to_owned(), cursor)]);
     append(&store, A, b"10", 2).unwrap();
-    assert_eq!(store.entries().count_after(A, None).unwrap().messages, 22, "counts go on where they were");
+    assert_eq!(store.entries().count_after(A, None).unwrap().messages, 22, "counts continue after the restart");
 }

@@ -1,8 +1,8 @@
-//! A disk that fails: nothing acknowledged is lost, and the store comes back by itself.
+//! Disk failure tests. No acknowledged data is lost, and the store recovers automatically.
 
 use super::*;
 
-/// A store whose disk fails where `plan` says, by the number of the write (from 0, after the start).
+/// Opens a store whose disk fails at every fault point for which `should_fail` returns true.
 fn open_failing(folder: &TempDir, plan: impl Fn(Point) -> bool + Send + Sync + 'static) -> Store {
     let faults =
         Faults::new(
@@ -13,7 +13,7 @@ fn open_failing(folder: &TempDir, plan: impl Fn(Point) -> bool + Send + Sync + '
     Store::open_with(folder.path(), &Options::default(), faults).unwrap().0
 }
 
-/// Nobody writes meanwhile: the store tries by itself.
+/// Waits for the store to recover by itself, without any write.
 fn until_recovered(store: &Store) {
     let deadline = std::time::Instant::now() + TIMEOUT;
     while let Some(paused) = store.entries().paused() {
@@ -34,7 +34,7 @@ fn check_failed_write(failing: Point) {
     broken.store(1, Ordering::SeqCst);
     let error = append(&store, A, b"failed", 1).unwrap_err();
     assert_eq!(error.to_string(), "storage failed: no storage space");
-    assert_eq!(everything(&store, A)[0].position, acknowledged, "can still be read");
+    assert_eq!(everything(&store, A)[0].position, acknowledged, "existing entries stay readable");
     broken.store(0, Ordering::SeqCst);
     until_recovered(&store);
     let after = append(&store, A, b"after", 1).unwrap();
@@ -52,22 +52,22 @@ fn check_failed_write(failing: Point) {
 }
 
 #[test]
-fn a_write_that_fails_loses_nothing_acknowledged() {
+fn failed_write_loses_no_acknowledged_entry() {
     check_failed_write(Point::Write);
 }
 
 #[test]
-fn a_sync_that_fails_loses_nothing_acknowledged() {
+fn failed_sync_loses_no_acknowledged_entry() {
     check_failed_write(Point::Sync);
 }
 
 #[test]
-fn a_panic_that_comes_again_as_the_store_is_opened_anew_ends_no_thread() {
+fn repeated_panic_during_reopen_kills_no_thread() {
     let (folder, broken) = (folder(), Arc::new(AtomicUsize::new(0)));
     let left = broken.clone();
     let store = open_failing(&folder, move |point| {
         let take_one = || left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
-        assert!(point != Point::Write || take_one().is_err(), "told to panic");
+        assert!(point != Point::Write || take_one().is_err(), "injected panic");
         false
     });
     broken.store(2, Ordering::SeqCst);
@@ -78,7 +78,7 @@ fn a_panic_that_comes_again_as_the_store_is_opened_anew_ends_no_thread() {
 }
 
 #[test]
-fn appends_fail_while_the_disk_does_and_work_when_it_does() {
+fn appends_fail_during_a_disk_failure_and_resume_afterwards() {
     let folder = folder();
     let broken = Arc::new(AtomicUsize::new(0));
     let plan = {
@@ -93,16 +93,16 @@ fn appends_fail_while_the_disk_does_and_work_when_it_does() {
         let error = append(&store, A, b"lost", 1).unwrap_err();
         let text = error.to_string();
         assert!(matches!(error, StoreError::Paused(_)), "{text}");
-        assert!(text.starts_with("storage is paused: no storage space, next try in "), "{text}");
+        assert!(text.starts_with("storage is paused: no storage space; retrying in "), "{text}");
     }
     assert!(matches!(store.records().put("t", "k", &1), Err(StoreError::Paused(_))));
     assert_eq!(
         store.entries().paused().map(|paused| paused.cause.to_string()).as_deref(),
         Some("no storage space")
     );
-    assert_eq!(payloads(&store, A), ["0"], "what is there can be read");
+    assert_eq!(payloads(&store, A), ["0"], "existing entries stay readable");
     broken.store(0, Ordering::SeqCst);
-    // The pause before the next try has an end, whether or not somebody writes.
+    // The retry happens after the backoff, even without new writes.
     until_recovered(&store);
     append(&store, A, b"1", 1).unwrap();
     assert_eq!(payloads(&store, A), ["0", "1"]);
@@ -110,10 +110,10 @@ fn appends_fail_while_the_disk_does_and_work_when_it_does() {
 }
 
 #[test]
-fn what_follows_a_failed_append_of_its_series_is_not_stored() {
+fn appends_after_a_failure_in_their_sequence_are_rejected() {
     let folder = folder();
     let broken = Arc::new(AtomicUsize::new(0));
-    // The first write waits, with the others behind it, and fails.
+    // The first write blocks while the others queue up, and then fails.
     let (entered, inside) = unbounded::<()>();
     let (go, gate) = unbounded::<()>();
     let plan = {
@@ -151,7 +151,7 @@ fn what_follows_a_failed_append_of_its_series_is_not_stored() {
     send(&one, "m2");
     let (_, refused) = answers.recv_timeout(TIMEOUT).unwrap();
     assert!(matches!(refused, Err(StoreError::AfterFailure)), "{refused:?}");
-    // The producer comes again.
+    // The producer reconnects.
     let again = Series::default();
     for text in ["m0", "m1", "m2"] {
         send(&again, text);
@@ -163,7 +163,7 @@ fn what_follows_a_failed_append_of_its_series_is_not_stored() {
 }
 
 #[test]
-fn a_full_disk_takes_what_gives_room_back_and_no_entries() {
+fn full_disk_accepts_deletions_but_rejects_appends() {
     let folder = folder();
     let failing = Arc::new(Mutex::new(Vec::new()));
     let plan = Arc::clone(&failing);
@@ -171,7 +171,7 @@ fn a_full_disk_takes_what_gives_room_back_and_no_entries() {
     append(&store, A, b"old", 1).unwrap();
     *failing.lock() = vec![Point::Written, Point::Sync, Point::Room];
     append(&store, A, b"too much", 1).unwrap_err();
-    // The reserve is given up.
+    // The reserve has been released.
     *failing.lock() = vec![Point::Room];
     let deadline = std::time::Instant::now() + TIMEOUT;
     while !append(&store, B, b"refused", 1).unwrap_err().to_string().contains("the disk is full") {

@@ -1,10 +1,10 @@
-//! The store does what a list in memory does.
+//! Model test that compares the store with an in-memory list.
 
 use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Large ones go into files.
+    /// Large entries go into ledger files.
     Append {
         topic: u64,
         sizes: Vec<u8>,
@@ -35,7 +35,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..25)
 }
 
-/// What a list in memory gives for the same read.
+/// Returns the model's result for the same read.
 fn read_model(model: &[StoredEntry], from: Position, entries: usize, bytes: usize) -> Vec<StoredEntry> {
     let mut taken = 0;
     let mut read = Vec::new();
@@ -53,11 +53,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn does_what_a_list_in_memory_does(steps in steps(), sync_appends: bool) {
+    fn store_matches_the_model(steps in steps(), sync_appends: bool) {
         let folder = folder();
         let open = || open_so(&folder, Options { max_entries_per_ledger: 7, sync_appends });
         let mut store = open();
-        // Names as a broker has them: a deleted one comes back under a new number.
+        // As in the broker, a deleted topic is recreated with a new ID.
         let mut topics = [TopicId(0), TopicId(1), TopicId(2)];
         let mut model: BTreeMap<TopicId, Vec<StoredEntry>> = BTreeMap::new();
         let mut written = 0_u8;

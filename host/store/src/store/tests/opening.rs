@@ -1,9 +1,9 @@
-//! The folder: of another format, in use, left by a start that was interrupted.
+//! Tests of opening a directory that has another format, is in use, or was left by an interrupted start.
 
 use super::*;
 
 #[test]
-fn a_folder_of_another_format_is_refused_and_left_alone() {
+fn unsupported_format_is_rejected_without_changes() {
     let folder = folder();
     append(&open(&folder), A, b"a", 1).unwrap();
     let file = folder.path().join("format");
@@ -12,32 +12,33 @@ fn a_folder_of_another_format_is_refused_and_left_alone() {
             Some(content) => fs::write(&file, content).unwrap(),
             None => fs::remove_file(&file).unwrap(),
         }
-        let error = Store::open(folder.path(), Options::default()).err().expect("is refused").to_string();
-        error.strip_prefix(&folder.path().display().to_string()).expect("names the folder").to_owned()
+        let error = Store::open(folder.path(), Options::default()).err().expect("opening fails").to_string();
+        error.strip_prefix(&folder.path().display().to_string()).expect("the error names the directory").to_owned()
     };
     let ours = fs::read(&file).unwrap();
     assert_eq!(
         refused(Some(b"weir store format 8\n")),
-        " holds data of format 8, this weir reads formats up to 7"
+        " has data format 8, but this weir reads formats up to 7"
     );
     assert_eq!(
         refused(Some(b"weir store format 0\n")),
-        " holds data of format 0, this weir reads formats up to 7"
+        " has data format 0, but this weir reads formats up to 7"
     );
     assert_eq!(
         refused(Some(b"\xff\xfe")),
-        " holds data of format unknown (its file `format` is not text), this weir reads formats up to 7"
+        " has data format unknown (the `format` file is not text), but this weir reads formats up to \
+             7"
     );
     assert_eq!(
         refused(None),
-        " holds data of format unknown (its file `format` is missing), this weir reads formats up to 7"
+        " has data format unknown (the `format` file is missing), but this weir reads formats up to 7"
     );
     fs::write(&file, ours).unwrap();
     assert_eq!(payloads(&open(&folder), A), ["a"]);
 }
 
 #[test]
-fn a_folder_of_the_format_before_is_taken_up() {
+fn older_format_is_upgraded() {
     let folder = folder();
     let file = folder.path().join("format");
     append(&open(&folder), A, b"a", 1).unwrap();
@@ -47,19 +48,19 @@ fn a_folder_of_the_format_before_is_taken_up() {
 }
 
 #[test]
-fn a_folder_in_use_is_refused_until_it_is_free() {
+fn directory_in_use_is_rejected_until_released() {
     let folder = folder();
     let store = open(&folder);
     let records = store.records();
     drop(store);
-    let error = Store::open(folder.path(), Options::default()).err().expect("records still hold it");
+    let error = Store::open(folder.path(), Options::default()).err().expect("the records handle still holds the lock");
     assert_eq!(error.to_string(), format!("{} is in use by another process", folder.path().display()));
     drop(records);
     open(&folder);
 }
 
 #[test]
-fn a_first_start_that_was_interrupted_leaves_nothing_in_the_way() {
+fn interrupted_first_start_is_cleaned_up() {
     let folder = folder();
     fs::create_dir_all(folder.path().join("engine.new/keyspaces")).unwrap();
     fs::write(folder.path().join("engine.new/0.jnl"), b"half").unwrap();

@@ -1,14 +1,14 @@
-//! What waits to be written: bounded, answered whatever a callback does, written at the end.
+//! Write queue tests: its bound, its tolerance of misbehaving callbacks, and draining on close.
 
 use super::*;
 
 #[test]
-fn what_waits_is_bounded_and_refused_with_a_reason() {
+fn full_queue_rejects_appends_with_busy() {
     let folder = folder();
     let store = open(&folder);
     let log = store.entries();
     let (sender, answers) = unbounded();
-    // The writer stands still in the first answer until we let it go on.
+    // Block the writer in the first callback until the test releases it.
     let (go, gate) = unbounded::<()>();
     let (entered, inside) = unbounded::<()>();
     log.append(
@@ -30,7 +30,7 @@ fn what_waits_is_bounded_and_refused_with_a_reason() {
     assert!(answers.is_empty());
     let (refusal, refused) = unbounded();
     log.append(A, shared.clone(), 1, Box::new(move |answer| refusal.send(answer).unwrap()));
-    let error = refused.try_recv().expect("answered at once").unwrap_err();
+    let error = refused.try_recv().expect("the callback runs immediately").unwrap_err();
     assert!(matches!(error, StoreError::Busy { entries, .. } if entries == fits), "{error}");
     go.send(()).unwrap();
     for _ in 0..fits {
@@ -41,7 +41,7 @@ fn what_waits_is_bounded_and_refused_with_a_reason() {
 }
 
 #[test]
-fn an_append_need_not_wait_for_the_disk() {
+fn appends_are_synced_individually_only_if_configured() {
     const APPENDS: usize = 200;
     for sync_appends in [true, false] {
         let folder = folder();
@@ -61,10 +61,10 @@ fn an_append_need_not_wait_for_the_disk() {
         if sync_appends {
             assert_eq!(after(), APPENDS);
         } else {
-            assert!(after() < APPENDS, "now and then");
+            assert!(after() < APPENDS, "syncs are periodic");
             let deadline = std::time::Instant::now() + TIMEOUT;
             while after() == 0 {
-                assert!(std::time::Instant::now() < deadline, "nothing is synced");
+                assert!(std::time::Instant::now() < deadline, "no periodic sync happened");
                 std::thread::yield_now();
             }
         }
@@ -72,13 +72,13 @@ fn an_append_need_not_wait_for_the_disk() {
 }
 
 #[test]
-fn those_who_are_answered_together_are_written_together() {
+fn appends_acknowledged_together_are_grouped_again() {
     const SENDERS: usize = 10;
     const ROUNDS: usize = 20;
     let folder = folder();
     let syncs = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&syncs);
-    // A slow disk: the writer waits for them a part of the time that a sync takes.
+    // Simulate a slow disk. The writer waits for the next appends for a fraction of the sync time.
     let faults = Faults::new(move |point| {
         if point == Point::Sync {
             counted.fetch_add(1, Ordering::SeqCst);
@@ -98,22 +98,22 @@ fn those_who_are_answered_together_are_written_together() {
         wait(&answers).unwrap();
         send();
     }
-    // Each first one alone, and all others after it: that would be two for each round.
+    // Without that wait, the first append of each round would be synced alone, giving two syncs per round.
     let after = syncs.load(Ordering::SeqCst) - before;
     assert!(after < ROUNDS * 3 / 2, "{after} syncs for {ROUNDS} rounds");
 }
 
 #[test]
-fn a_callback_that_panics_harms_nobody_else() {
+fn panicking_callback_does_not_affect_other_appends() {
     let folder = folder();
     let store = open(&folder);
-    store.entries().append(A, Bytes::from_static(b"a"), 1, Box::new(|_| panic!("by intention")));
+    store.entries().append(A, Bytes::from_static(b"a"), 1, Box::new(|_| panic!("intentional panic")));
     append(&store, A, b"b", 1).unwrap();
     assert_eq!(payloads(&store, A), ["a", "b"]);
 }
 
 #[test]
-fn closing_writes_what_is_queued() {
+fn close_writes_queued_appends() {
     let folder = folder();
     let store = open(&folder);
     let answered = Arc::new(Mutex::new(0));
@@ -131,7 +131,7 @@ fn closing_writes_what_is_queued() {
 }
 
 #[test]
-fn the_last_holder_may_be_a_callback() {
+fn callback_can_drop_the_last_reference() {
     let folder = folder();
     let store = open(&folder);
     let (sender, done) = unbounded();

@@ -1,4 +1,4 @@
-//! Records, cursors and the numbers of topics.
+//! Tests of records, cursors and topic IDs.
 
 use super::*;
 
@@ -9,7 +9,7 @@ struct Tenant {
 }
 
 #[test]
-fn records_are_kept_by_table_and_key() {
+fn records_are_stored_by_table_and_key() {
     let folder = folder();
     let records = open(&folder).records();
     let tenant = |name: &str| Tenant { name: name.to_owned(), clusters: vec!["one".to_owned()] };
@@ -28,11 +28,11 @@ fn records_are_kept_by_table_and_key() {
     records.delete("tenants", "never there").unwrap();
     assert_eq!(records.get::<Tenant>("tenants", "a/1").unwrap(), None);
     let error = records.get::<u32>("tenants", "aa").unwrap_err();
-    assert_eq!(error.to_string(), "record \"aa\" of table tenants cannot be read or written");
+    assert_eq!(error.to_string(), "cannot serialize or deserialize record \"aa\" of table tenants");
 }
 
 #[test]
-fn cursors_are_kept_by_topic_and_subscription() {
+fn cursors_are_stored_by_topic_and_subscription() {
     let folder = folder();
     let store = open(&folder);
     let records = store.records();
@@ -51,7 +51,7 @@ fn cursors_are_kept_by_topic_and_subscription() {
 }
 
 #[test]
-fn topic_ids_are_given_once() {
+fn topic_ids_are_unique() {
     let folder = folder();
     let mut ids = Vec::new();
     for _ in 0..2 {
