@@ -1,5 +1,5 @@
-//! The broker over the real store, real judging threads and bindings, and filters that are built in. The
-//! entries are of a small protocol of their own: see `rig`.
+//! Broker tests with the real store, filter workers and bindings, and built-in filters. Entries use a small
+//! test-only format; see `harness`.
 
 mod catalogue;
 mod crash;

@@ -1,7 +1,7 @@
-//! Admin calls over REST: Pulsar's (`/admin/v2`) and weir's own (`/weir/v1`).
+//! Admin REST client for Pulsar's API (`/admin/v2`) and weir's own (`/weir/v1`).
 //!
-//! What is exchanged is in [`model`]; the calls are in `admin/pulsar.rs`, `admin/offload.rs`, `admin/weir.rs`,
-//! `admin/why.rs` and `admin/quarantine.rs`; answers that go on line by line are [`Lines`].
+//! [`Admin`] has the calls, and [`model`] has the request and response types. Streaming responses are
+//! returned as [`Lines`].
 
 mod candidate;
 mod lines;
@@ -26,68 +26,68 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// How long an answer may take.
+/// Default timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the registration of an extension may take: it is sent, and compiled.
+/// Timeout for registering an extension, which includes uploading and compiling it.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The most that is read of an answer. A namespace of a million topics has some 60 MB.
+/// Maximum size of a response body. The topic list of a namespace with a million topics is about 60 MB.
 const MAX_ANSWER: usize = 256 * 1024 * 1024;
 
-/// Why an admin call failed.
+/// The error of an admin call.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
-    /// The admin address cannot be used.
-    #[error("{url:?} is no admin address: {reason}; expected http://host:port")]
+    /// The admin URL is invalid.
+    #[error("invalid admin URL {url:?}: {reason}; expected http://host:port")]
     Url {
-        /// The address.
+        /// The URL as given.
         url: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
-    /// The server cannot be reached, or the exchange broke off.
+    /// The server is unreachable, or the connection failed during the request.
     #[error("{method} {path}: {reason}")]
     Transport {
-        /// What was asked.
+        /// The request method.
         method: Method,
-        /// Of what.
+        /// The request path.
         path: String,
-        /// The innermost cause, which says most.
+        /// The message of the root cause, which is the most specific one.
         reason: String,
-        /// All of it.
+        /// The underlying HTTP error.
         #[source]
         source: Box<reqwest::Error>,
     },
-    /// The server refused.
+    /// The server returned an error status.
     #[error("{reason} ({method} {path}: {})", status.as_u16())]
     Refused {
-        /// What was asked.
+        /// The request method.
         method: Method,
-        /// Of what.
+        /// The request path.
         path: String,
-        /// How it was refused.
+        /// The response status.
         status: StatusCode,
-        /// The server's reason, or the status in words.
+        /// The reason from the response body, or the status text if the body is empty.
         reason: String,
     },
-    /// The server answered something else than this call answers.
-    #[error("{method} {path}: the answer is not what was expected: {reason}")]
+    /// The response is malformed, too large or incomplete.
+    #[error("{method} {path}: unexpected response: {reason}")]
     Answer {
-        /// What was asked.
+        /// The request method.
         method: Method,
-        /// Of what.
+        /// The request path.
         path: String,
-        /// What is wrong with the answer.
+        /// The problem with the response.
         reason: String,
     },
-    /// A topic or namespace has not the form that its call needs.
+    /// A topic or namespace name is malformed.
     #[error("{name:?} is not a {expected}")]
     Name {
-        /// What was given.
+        /// The name as given.
         name: String,
-        /// The form that it should have.
+        /// A description of the expected format.
         expected: &'static str,
     },
 }
@@ -98,7 +98,7 @@ impl AdminError {
         Self::Transport { method, path, reason, source: Box::new(error) }
     }
 
-    /// The status with which the server refused; `None` if it did not come to that.
+    /// Returns the HTTP status if the server rejected the request, and `None` for any other error.
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Refused { status, .. } => Some(*status),
@@ -107,7 +107,7 @@ impl AdminError {
     }
 }
 
-/// A client of the admin address. Clones share its connections.
+/// A client of the admin REST API. Clones share the connection pool.
 #[derive(Clone)]
 pub struct Admin {
     base: Url,
@@ -116,13 +116,13 @@ pub struct Admin {
 }
 
 impl std::fmt::Debug for Admin {
-    /// Without the token: what is printed may be kept.
+    /// Omits the token, because debug output may end up in logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Admin").field("base", &self.base.as_str()).finish_non_exhaustive()
     }
 }
 
-/// A call that is being put together.
+/// A request that has not been sent yet.
 struct Call {
     method: Method,
     url: Url,
@@ -132,37 +132,38 @@ struct Call {
 }
 
 impl Admin {
-    /// A client of an admin address, `http://host:port` or `host:port`. Nothing is sent yet.
+    /// Creates a client for the admin URL `http://host:port` or `host:port`. Does not connect yet.
     ///
     /// # Errors
-    /// When the address is none.
+    /// Returns [`AdminError::Url`] if the URL is invalid.
     pub fn new(url: &str, token: Option<String>) -> Result<Self, AdminError> {
         let refuse = |reason: String| AdminError::Url { url: url.to_owned(), reason };
         let with_scheme = if is_host_and_port(url) { format!("http://{url}") } else { url.to_owned() };
         let base = Url::parse(&with_scheme).map_err(|error| {
-            // "relative URL without a base"
+            // Replace the parser's unhelpful "relative URL without a base".
             let bare = !url.contains(':');
-            refuse(if bare { "it has neither scheme nor port".to_owned() } else { error.to_string() })
+            refuse(if bare { "it has neither a scheme nor a port".to_owned() } else { error.to_string() })
         })?;
         match base.scheme() {
             "http" if !base.cannot_be_a_base() => {}
             "pulsar" => {
                 return Err(refuse(
-                    "this is where Pulsar clients connect, admin calls go elsewhere".to_owned(),
+                    "this is a Pulsar service URL, but admin calls use the HTTP port".to_owned(),
                 ));
             }
-            _ => return Err(refuse("only plain HTTP is spoken".to_owned())),
+            _ => return Err(refuse("only plain HTTP is supported".to_owned())),
         }
-        // Redirects are followed with method and body, as Pulsar's 307 asks.
-        // A proxy that was set up for the web has no business with the operator's own server, or its token.
-        // No TLS is spoken, so no certificates are read: there are hundreds.
+        // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
+        // web proxy never sees admin requests or the token. TLS is not supported, so the hundreds of root
+        // certificates are not loaded.
         let http =
             reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_built_in_root_certs(false).build();
         let http = http.map_err(|error| refuse(error.to_string()))?;
         Ok(Self { base, token, http })
     }
 
-    /// Any GET, for what has no method of its own: `path` is what follows the address.
+    /// Sends a GET request to an endpoint that has no dedicated method. `path` holds the path segments after
+    /// the admin URL.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -173,10 +174,10 @@ impl Admin {
     fn call(&self, method: Method, path: &[&str], query: &[(&str, &str)]) -> Call {
         let mut url = self.base.clone();
         url.path_segments_mut()
-            .expect("an http address has a path: checked when the client was made")
+            .expect("`Admin::new` checked that the URL can have a path")
             .pop_if_empty()
             .extend(path);
-        // Pulsar and weir read a `+` in a topic's name as a space.
+        // Pulsar and weir decode a `+` in a topic name as a space.
         url.set_path(&url.path().replace('+', "%2B"));
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
@@ -184,11 +185,11 @@ impl Admin {
         Call { method, url, timeout: TIMEOUT, headers: Vec::new(), body: None }
     }
 
-    /// Sends a call; gives what it answers, decoded.
+    /// Sends a request and decodes the JSON response.
     async fn answer<T: DeserializeOwned>(&self, call: Call) -> Result<T, AdminError> {
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
         let body = self.send(call).await?.1;
-        // No body at all stands for nothing.
+        // Treat an empty body as `null`.
         let json = if body.is_empty() { &b"null"[..] } else { &body };
         weir_json::from_slice(json).map_err(|error| AdminError::Answer {
             method,
@@ -197,7 +198,7 @@ impl Admin {
         })
     }
 
-    /// Sends a call whose answer, if it is not refused, says nothing.
+    /// Sends a request and discards the body of a successful response.
     async fn done(&self, call: Call) -> Result<(), AdminError> {
         self.send(call).await.map(|_| ())
     }
@@ -208,7 +209,7 @@ impl Admin {
         let status = response.status();
         let body = read(response).await.map_err(|error| AdminError::transport(&method, &path, error))?;
         let Some(body) = body else {
-            let reason = format!("it has more than {MAX_ANSWER} bytes");
+            let reason = format!("the body exceeds {MAX_ANSWER} bytes");
             return Err(AdminError::Answer { method, path, reason });
         };
         if status.is_success() {
@@ -217,7 +218,7 @@ impl Admin {
         Err(AdminError::Refused { reason: reason(status, &body), method, path, status })
     }
 
-    /// Sends a call; gives the answer, whatever it is, unread.
+    /// Sends a request and returns the response without checking its status or reading its body.
     async fn begin(&self, call: Call) -> Result<Response, AdminError> {
         let Call { method, url, timeout, headers, body } = call;
         let path = url.path().to_owned();
@@ -237,14 +238,14 @@ impl Admin {
 
 impl Call {
     fn json(mut self, body: &impl Serialize) -> Self {
-        let json = serde_json::to_vec(body).expect("what is sent are maps with text keys, lists and texts");
+        let json = serde_json::to_vec(body).expect("request bodies contain only maps with string keys, lists and strings");
         self.headers.push(("Content-Type", "application/json".to_owned()));
         self.body = Some(json.into());
         self
     }
 }
 
-/// The body of an answer; `None` if it is too large.
+/// Reads a response body. Returns `None` if it is too large.
 async fn read(mut response: Response) -> Result<Option<Vec<u8>>, reqwest::Error> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
@@ -256,9 +257,9 @@ async fn read(mut response: Response) -> Result<Option<Vec<u8>>, reqwest::Error>
     Ok(Some(body))
 }
 
-/// The `reason` of a refusal, or as much as there is of one.
+/// Extracts the `reason` from an error response, falling back to the body or the status text.
 fn reason(status: StatusCode, body: &[u8]) -> String {
-    /// A stack trace or a page of HTML says no more in a megabyte.
+    /// Truncates long bodies such as stack traces.
     const MOST: usize = 1000;
     let json: Option<Value> = serde_json::from_slice(body).ok();
     let text = match json.as_ref().and_then(|json| json.get("reason")).and_then(Value::as_str) {
@@ -267,14 +268,14 @@ fn reason(status: StatusCode, body: &[u8]) -> String {
     };
     match text.char_indices().nth(MOST) {
         _ if text.is_empty() => status.canonical_reason().unwrap_or("refused").to_owned(),
-        // Of a proxy in between, or of another server altogether.
-        _ if text.starts_with('<') => format!("{status}, and an HTML page instead of a reason"),
+        // The page comes from a proxy or from an unrelated server.
+        _ if text.starts_with('<') => format!("{status}, with an HTML page instead of an error message"),
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
 }
 
-/// Whether an address comes without its scheme: `localhost:8080`, `[::1]:8080`.
+/// Returns whether `address` is a host and port without a scheme, such as `localhost:8080` or `[::1]:8080`.
 pub(crate) fn is_host_and_port(address: &str) -> bool {
     let parts = address.trim_end_matches('/').rsplit_once(':');
     parts.is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok())

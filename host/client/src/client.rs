@@ -1,4 +1,4 @@
-//! The client: its connections, and what it asks of a cluster.
+//! The Pulsar client: connection pool, topic lookup and metadata requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,18 +18,18 @@ use crate::admin::is_host_and_port;
 use crate::connection::{Connection, Hello};
 use crate::error::Error;
 
-/// How a client connects.
+/// Connection options for a [`Client`].
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// A token, if the server wants one. Default: none.
+    /// The authentication token, if the server requires one. Default: none.
     pub token: Option<String>,
-    /// How long any answer may take. Default: 30 s.
+    /// The timeout for connecting and for each request. Default: 30 s.
     pub timeout: Duration,
-    /// How long a server may be silent before it is asked; silent twice as long, it is given up.
-    /// Default: 30 s, as all clients.
+    /// The idle time after which the client pings the server. It closes the connection after twice this time
+    /// without data. Default: 30 s, as in other Pulsar clients.
     pub keep_alive: Duration,
-    /// How often partitioned topics are asked for partitions that were added, by producers and consumers.
-    /// Default: 60 s, as all clients.
+    /// The interval at which producers and consumers check partitioned topics for new partitions. Default: 60
+    /// s, as in other Pulsar clients.
     pub partitions_period: Duration,
 }
 
@@ -42,7 +42,7 @@ impl Default for ClientOptions {
 }
 
 impl std::fmt::Debug for ClientOptions {
-    /// Without the token: what is printed may be kept.
+    /// Omits the token, because debug output may end up in logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ClientOptions")
             .field("timeout", &self.timeout)
@@ -52,7 +52,7 @@ impl std::fmt::Debug for ClientOptions {
     }
 }
 
-/// A client of one cluster. Clones share its connections, one to each server.
+/// A client of one cluster. Clones share its connections, one per server.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -62,49 +62,50 @@ pub struct Client {
 struct Inner {
     options: ClientOptions,
     service: String,
-    /// Grows with the servers that serve our topics; ended connections are replaced when asked for.
+    /// One connection per server that serves a topic in use. A closed connection is replaced on its next use.
     connections: Mutex<HashMap<Target, Connection>>,
-    /// Producers and consumers are told apart by number, over all connections.
+    /// The next producer or consumer id. Ids are unique across all connections.
     next_id: AtomicU64,
 }
 
-/// Where a connection goes.
+/// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Target {
     /// Host and port.
     address: String,
-    /// Through the service address to this broker, where brokers cannot be reached.
+    /// The broker to reach through the proxy at the service address, if brokers are not directly reachable.
     proxy_to: Option<String>,
 }
 
-/// What a namespace holds.
+/// The topic list of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicList {
-    /// Full names, partitions one by one.
+    /// The full topic names. Each partition is listed separately.
     pub topics: Vec<String>,
-    /// Whether the pattern has been applied. If not, all topics are here, and the caller applies it.
+    /// Whether the server applied the pattern. If not, `topics` holds all topics and the caller must apply
+    /// it.
     pub filtered: bool,
-    /// The hash of the list, to ask with the next time.
+    /// The hash of the list, to pass with the next request.
     pub hash: Option<String>,
-    /// False if the list has the hash that was asked with; `topics` is empty then.
+    /// False if the list still has the hash that was passed. `topics` is then empty.
     pub changed: bool,
 }
 
-/// A lookup that is passed on more often goes in circles.
+/// Maximum number of lookup redirects. More than this indicates a loop.
 const MAX_REDIRECTS: u32 = 20;
 
-/// The port of `pulsar://host`.
+/// The default port of `pulsar://host`.
 const DEFAULT_PORT: &str = ":6650";
 
 impl Client {
-    /// Connects to a service address, `pulsar://host:port` or `host:port`; several hosts may be given, with
-    /// commas.
+    /// Connects to a service URL, `pulsar://host:port` or `host:port`. Several hosts can be given, separated
+    /// by commas.
     ///
     /// # Errors
-    /// When the address is none, or no host of it answers.
+    /// Fails if the URL is invalid or none of its hosts accepts the connection.
     pub async fn connect(service_url: &str, options: ClientOptions) -> Result<Self, Error> {
         let hosts = hosts(service_url)?;
-        let mut last = Error::Url { url: service_url.to_owned(), reason: "it names no host" };
+        let mut last = Error::Url { url: service_url.to_owned(), reason: "it has no host" };
         for service in hosts {
             let client = Self {
                 inner: Arc::new(Inner {
@@ -122,11 +123,11 @@ impl Client {
         Err(last)
     }
 
-    /// The partitions of a topic, as names that can be produced to and subscribed: `…-partition-0` and so
-    /// on, or its own if it has none. With `create`, a topic that does not exist may come into being.
+    /// Returns the names of a topic's partitions (`…-partition-0` and so on), or the topic's own name if it
+    /// is not partitioned. With `create`, the server may auto-create a missing topic.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// Fails if the server rejects the request.
     pub async fn partitions(&self, topic: &str, create: bool) -> Result<Vec<String>, Error> {
         let service = self.service().await?;
         let answer = service
@@ -140,7 +141,8 @@ impl Client {
         let Command::PartitionedTopicMetadataResponse(answer) = answer else {
             return Err(Error::Answer { request: "PARTITIONED_METADATA", answer: answer.name() });
         };
-        // Absent means failed, which the getter would not say: zero is success.
+        // A missing field means failure. The getter would hide that, because its default of zero means
+        // success.
         let succeeded = answer.response == Some(MetadataLookupType::Success.into());
         if !succeeded || answer.error.is_some() {
             return Err(Error::Server {
@@ -155,13 +157,13 @@ impl Client {
         })
     }
 
-    /// The topics of a namespace `tenant/name`, through the server's lister (PIP-452).
+    /// Lists the topics of the namespace `tenant/name` through the server's lister (PIP-452).
     ///
-    /// `pattern` is applied by the server if it can, see [`TopicList::filtered`]. `hash` is that of a list
-    /// that the caller has.
+    /// The server applies `pattern` if it can; see [`TopicList::filtered`]. `hash` is the hash of a list that
+    /// the caller already has.
     ///
     /// # Errors
-    /// When the server refuses, or its lister breaks: there is never a part of the list.
+    /// Fails if the server rejects the request or its lister fails. A partial list is never returned.
     pub async fn topics_of_namespace(
         &self,
         namespace: &str,
@@ -192,10 +194,11 @@ impl Client {
         }
     }
 
-    /// A connection to the server that serves `topic`, which is not partitioned, or a partition.
+    /// Returns a connection to the server that serves `topic`, which must be a non-partitioned topic or a
+    /// single partition.
     ///
     /// # Errors
-    /// When there is none, or it cannot be reached.
+    /// Fails if the lookup fails or the server is unreachable.
     pub(crate) async fn connection_for(&self, topic: &str) -> Result<Connection, Error> {
         let mut asked = self.service().await?;
         let mut authoritative = false;
@@ -218,34 +221,34 @@ impl Client {
         Err(Error::Redirects { topic: topic.to_owned(), redirects: MAX_REDIRECTS })
     }
 
-    /// A number for a producer or consumer.
+    /// Allocates a producer or consumer id.
     pub(crate) fn next_id(&self) -> u64 {
         self.inner.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// How long any answer may take.
+    /// Returns the request timeout.
     pub(crate) fn timeout(&self) -> Duration {
         self.inner.options.timeout
     }
 
-    /// How often topics are asked for new partitions.
+    /// Returns the interval between checks for new partitions.
     pub(crate) fn partitions_period(&self) -> Duration {
         self.inner.options.partitions_period
     }
 
-    /// The connection to the service address.
+    /// Returns the connection to the service address.
     pub(crate) async fn service(&self) -> Result<Connection, Error> {
         self.connection(Target { address: self.inner.service.clone(), proxy_to: None }).await
     }
 
-    /// The connection that goes there, opened if there is none or it has ended.
+    /// Returns the connection to `target`, opening a new one if there is no open one.
     async fn connection(&self, target: Target) -> Result<Connection, Error> {
         let open = self.inner.connections.lock().get(&target).filter(|open| !open.is_closed()).cloned();
         if let Some(open) = open {
             return Ok(open);
         }
         let opened = self.open(&target).await?;
-        // Two may have opened one at once: the first to come stays, the other ends unused.
+        // Two tasks may have connected concurrently. Keep the first connection and drop the other.
         let mut connections = self.inner.connections.lock();
         if let Some(first) = connections.get(&target).filter(|open| !open.is_closed()) {
             return Ok(first.clone());
@@ -261,7 +264,7 @@ impl Client {
             return Err(failed(std::io::ErrorKind::TimedOut.into()));
         };
         let stream = connected.map_err(failed)?;
-        // Requests are small, and each is waited for.
+        // Requests are small, and the caller waits for each response.
         stream.set_nodelay(true).map_err(failed)?;
         let hello = Hello {
             token: options.token.clone(),
@@ -300,24 +303,24 @@ async fn lookup(
     Ok(answer)
 }
 
-/// Properties as they are sent.
+/// Converts properties to their wire format.
 pub(crate) fn pairs(properties: &[(String, String)]) -> Vec<KeyValue> {
     properties.iter().map(|(name, value)| KeyValue::new(name, value)).collect()
 }
 
-/// The partition that a topic's name says; −1 if it says none.
+/// Returns the partition index in a topic name, or −1 if there is none.
 pub(crate) fn partition_of(topic: &str) -> i32 {
     topic.rsplit_once("-partition-").and_then(|(_, number)| number.parse().ok()).unwrap_or(-1)
 }
 
-/// The hosts of a service address, each with its port. At least one.
+/// Parses a service URL into at least one `host:port`.
 fn hosts(url: &str) -> Result<Vec<String>, Error> {
     let refuse = |reason| Error::Url { url: url.to_owned(), reason };
     if url.starts_with("pulsar+ssl://") {
-        return Err(refuse("TLS is not spoken; expected pulsar://host:port"));
+        return Err(refuse("TLS is not supported; expected pulsar://host:port"));
     }
     if url.starts_with("http://") || url.starts_with("https://") {
-        return Err(refuse("this is where admin calls go; expected pulsar://host:port"));
+        return Err(refuse("this is an admin URL; expected pulsar://host:port"));
     }
     let bare = url.split(',').all(|host| is_host_and_port(host.trim())).then_some(url);
     let rest = url.strip_prefix("pulsar://").or(bare).ok_or_else(|| refuse("expected pulsar://host:port"))?;
@@ -330,7 +333,7 @@ fn hosts(url: &str) -> Result<Vec<String>, Error> {
 }
 
 fn with_port(host: &str) -> String {
-    // The colons of an address of version 6 lie within brackets.
+    // Ignore the colons of an IPv6 address, which are inside brackets.
     let after = host.rsplit(']').next().unwrap_or(host);
     if after.contains(':') { host.to_owned() } else { format!("{host}{DEFAULT_PORT}") }
 }

@@ -1,8 +1,9 @@
-//! One connection to a server: handshake, requests and their answers, what comes unasked, liveness.
+//! A connection to one server: handshake, request and response matching, routing of server-initiated
+//! commands, and keep-alive.
 //!
-//! Two tasks a connection: one reads and hands out what comes, one writes what it is given, as much as
-//! there is at once. Both end when the last handle is dropped, the peer goes, or it breaks the protocol;
-//! then everyone who waits on the connection is told why.
+//! Each connection has two tasks. The reader dispatches incoming frames, and the writer coalesces and writes
+//! outgoing ones. Both end when the last handle is dropped, the peer disconnects or the peer violates the
+//! protocol. All pending requests then fail with the cause.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,50 +28,50 @@ use weir_wire::pulsar::{
 
 use crate::error::{Error, reason};
 
-/// How a connection introduces itself.
+/// Options for opening a connection.
 #[derive(Clone)]
 pub(crate) struct Hello {
-    /// A token, if the server wants one.
+    /// The authentication token, if the server requires one.
     pub(crate) token: Option<String>,
-    /// The broker that the server is to pass everything on to, if it is a proxy.
+    /// The broker to forward to, if the server is a proxy.
     pub(crate) proxy_to: Option<String>,
-    /// How long an answer may take, the handshake's among them.
+    /// The timeout of each request, including the handshake.
     pub(crate) timeout: Duration,
-    /// How long the server may be silent; twice that, and it is given up.
+    /// The ping interval. The connection is closed after two intervals without data from the server.
     pub(crate) keep_alive: Duration,
 }
 
-/// What comes for a producer.
+/// A server's response to a producer's send.
 #[derive(Debug)]
 pub(crate) enum ProducerEvent {
     Receipt(CommandSendReceipt),
     Error(CommandSendError),
 }
 
-/// What comes for a consumer.
+/// An entry delivered to a consumer.
 #[derive(Debug)]
 pub(crate) struct Delivered {
     pub(crate) message: CommandMessage,
     pub(crate) entry: Bytes,
 }
 
-/// A connection. Clones share it.
+/// A handle to a connection. Clones share the connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     shared: Arc<Shared>,
     outgoing: mpsc::UnboundedSender<Bytes>,
     timeout: Duration,
-    /// The largest payload with metadata that the server takes.
+    /// The server's size limit for a payload with its metadata.
     pub(crate) max_message_size: usize,
-    /// What both sides speak.
+    /// The negotiated protocol version.
     pub(crate) protocol_version: i32,
-    /// Whether the server tells of topics that come and go (PIP-145).
+    /// Whether the server supports topic list watchers (PIP-145).
     pub(crate) offers_watches: bool,
-    /// Whether the server is weir, which judges its watches by the properties of a listing.
+    /// Whether the server is weir, which applies a listing's properties to watches too.
     pub(crate) is_weir: bool,
 }
 
-/// What the reading task and the handles share. No lock is held while anything is waited for.
+/// State shared by the reader task and the handles. The lock is never held across an `.await`.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
@@ -79,7 +80,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Why the connection has ended, once it has.
+    /// The error that closed the connection, if it is closed.
     ended: Option<Error>,
     requests: HashMap<u64, Waiting>,
     producers: HashMap<u64, mpsc::Sender<ProducerEvent>>,
@@ -94,10 +95,10 @@ struct Waiting {
 }
 
 impl Connection {
-    /// Shakes hands over `stream` and starts to read and write.
+    /// Performs the handshake over `stream` and spawns the reader and writer tasks.
     ///
     /// # Errors
-    /// When the server refuses, answers something else, or not in time.
+    /// Fails if the server rejects the connection, sends an unexpected response or times out.
     pub(crate) async fn open<S>(mut stream: S, hello: Hello) -> Result<Self, Error>
     where
         S: AsyncRead + AsyncWrite + Send + 'static + Unpin,
@@ -135,15 +136,15 @@ impl Connection {
         })
     }
 
-    /// Whether it has ended.
+    /// Returns whether the connection is closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.shared.state.lock().ended.is_some()
     }
 
-    /// Sends what `request` makes of a new request id, and waits for the answer.
+    /// Builds a command by calling `request` with a new request id, sends it and waits for the response.
     ///
     /// # Errors
-    /// When the server answers with an error, not in time, or the connection ends.
+    /// Fails if the server returns an error, the request times out or the connection closes.
     pub(crate) async fn request<C: Into<Command>>(
         &self,
         request: impl FnOnce(u64) -> C,
@@ -157,20 +158,21 @@ impl Connection {
         self.send(&command);
         match timeout(self.timeout, answered).await {
             Ok(Ok(answer)) => answer,
-            // Dropped without an answer: the connection ended between two locks.
+            // The sender was dropped without a response, which means that the connection closed concurrently.
             Ok(Err(_)) => Err(self.shared.ended()),
             Err(_) => Err(Error::Timeout { request: name, after: self.timeout }),
         }
     }
 
-    /// Sends a command that is not answered. If the connection has ended, whoever waits on it is told.
+    /// Sends a command that has no response. Does not report a closed connection; pending requests and
+    /// channels do.
     pub(crate) fn send(&self, command: &Command) {
         let mut frame = BytesMut::new();
         encode(command, &mut frame);
         self.write(frame.freeze());
     }
 
-    /// Sends an entry.
+    /// Sends a command with an entry as its payload.
     pub(crate) fn send_entry(&self, command: &Command, entry: &Bytes) {
         let mut frame = BytesMut::new();
         encode_with_payload(command, entry, &mut frame);
@@ -179,14 +181,15 @@ impl Connection {
 
     fn write(&self, frame: Bytes) {
         if self.outgoing.send(frame).is_err() {
-            debug!("not written: the connection has ended");
+            debug!("dropped an outgoing frame because the connection is closed");
         }
     }
 
-    /// Takes in what comes for a producer, up to `capacity` at a time. The channel ends with the producer.
+    /// Registers a producer and returns a channel that buffers up to `capacity` of its events. The channel
+    /// closes when the producer does.
     ///
     /// # Errors
-    /// When the connection has ended.
+    /// Fails if the connection is closed.
     pub(crate) fn add_producer(
         &self,
         id: u64,
@@ -197,44 +200,45 @@ impl Connection {
         Ok(receiver)
     }
 
-    /// Takes in what comes for a consumer, up to `capacity` at a time. The channel ends with the consumer.
+    /// Registers a consumer and returns a channel that buffers up to `capacity` of its deliveries. The
+    /// channel closes when the consumer does.
     ///
     /// # Errors
-    /// When the connection has ended.
+    /// Fails if the connection is closed.
     pub(crate) fn add_consumer(&self, id: u64, capacity: usize) -> Result<mpsc::Receiver<Delivered>, Error> {
         let (deliveries, receiver) = mpsc::channel(capacity);
         self.shared.alive()?.consumers.insert(id, deliveries);
         Ok(receiver)
     }
 
-    /// Takes in what comes for a watch of topics. The channel ends with the connection, and when nobody has
-    /// taken what came: the watch is to be begun anew then.
+    /// Registers a topic list watcher and returns the channel of its updates. The channel closes with the
+    /// connection or when it overflows; the caller must then restart the watch.
     ///
     /// # Errors
-    /// When the connection has ended.
+    /// Fails if the connection is closed.
     pub(crate) fn add_watcher(&self, id: u64) -> Result<mpsc::Receiver<CommandWatchTopicUpdate>, Error> {
         let (updates, receiver) = mpsc::channel(WAITING_UPDATES);
         self.shared.alive()?.watchers.insert(id, updates);
         Ok(receiver)
     }
 
-    /// Lets what comes for the watch fall.
+    /// Unregisters a watcher. Later updates for it are ignored.
     pub(crate) fn remove_watcher(&self, id: u64) {
         self.shared.state.lock().watchers.remove(&id);
     }
 
-    /// Lets what comes for the producer fall.
+    /// Unregisters a producer. Later events for it are ignored.
     pub(crate) fn remove_producer(&self, id: u64) {
         self.shared.state.lock().producers.remove(&id);
     }
 
-    /// Lets what comes for the consumer fall.
+    /// Unregisters a consumer. Later deliveries to it are ignored.
     pub(crate) fn remove_consumer(&self, id: u64) {
         self.shared.state.lock().consumers.remove(&id);
     }
 }
 
-/// Takes a request back when nobody waits for its answer any more.
+/// Removes a pending request when its caller stops waiting.
 struct Forget<'a> {
     shared: &'a Shared,
     id: u64,
@@ -261,27 +265,27 @@ impl Shared {
     }
 
     fn ended(&self) -> Error {
-        self.state.lock().ended.clone().unwrap_or_else(|| Error::Closed("it was given up".to_owned()))
+        self.state.lock().ended.clone().unwrap_or_else(|| Error::Closed("the request was abandoned".to_owned()))
     }
 
-    /// Ends the connection: everyone who waits is told, everyone who comes later too.
+    /// Marks the connection as closed. Pending and future requests fail with `error`.
     fn end(&self, error: &Error) {
         let mut state = self.state.lock();
         let ended = std::mem::take(&mut *state);
         state.ended = Some(error.clone());
         drop(state);
         for waiting in ended.requests.into_values() {
-            // Whoever has given up waiting is not told.
+            // The caller may have stopped waiting.
             drop(waiting.answer.send(Err(error.clone())));
         }
     }
 
-    /// Hands a frame to whom it is for; gives back what is to be answered.
+    /// Routes a frame to its recipient. Returns the reply to send to the server, if any.
     fn dispatch(&self, frame: Frame) -> Result<Option<Command>, Error> {
         match frame {
-            Frame::Unknown(number) => debug!(number, "command passed over"),
+            Frame::Unknown(number) => debug!(number, "ignored an unknown command"),
             Frame::Payload(Command::Message(message), entry) => self.deliver(message, entry)?,
-            Frame::Payload(command, _) => debug!(command = command.name(), "command passed over"),
+            Frame::Payload(command, _) => debug!(command = command.name(), "ignored an unexpected command"),
             Frame::Simple(command) => return self.dispatch_command(command),
         }
         Ok(None)
@@ -297,7 +301,7 @@ impl Shared {
             Command::SendError(error) => {
                 self.tell_producer(error.producer_id, ProducerEvent::Error(error))?;
             }
-            // Their channels end, and they connect again.
+            // This closes the channel, which makes the producer or consumer reconnect.
             Command::CloseProducer(close) => drop(self.state.lock().producers.remove(&close.producer_id)),
             Command::CloseConsumer(close) => drop(self.state.lock().consumers.remove(&close.consumer_id)),
             Command::WatchTopicUpdate(update) => self.tell_watcher(update),
@@ -311,11 +315,11 @@ impl Shared {
 
     fn answer(&self, command: Command) {
         let Some(id) = answers(&command) else {
-            debug!(command = command.name(), "command passed over");
+            debug!(command = command.name(), "ignored an unexpected command");
             return;
         };
         let Some(waiting) = self.state.lock().requests.remove(&id) else {
-            debug!(id, command = command.name(), "nobody waits for this answer any more");
+            debug!(id, command = command.name(), "ignored a response to a request that is no longer pending");
             return;
         };
         let answer = match command {
@@ -324,19 +328,19 @@ impl Shared {
             }
             answer => Ok(answer),
         };
-        // Whoever has given up waiting is not told.
+        // The caller may have stopped waiting.
         drop(waiting.answer.send(answer));
     }
 
     fn deliver(&self, message: CommandMessage, entry: Bytes) -> Result<(), Error> {
         let id = message.consumer_id;
         let consumer = self.state.lock().consumers.get(&id).cloned();
-        // One that has just been closed may still be sent to.
+        // The server may still send to a consumer that has just closed.
         let Some(consumer) = consumer else { return Ok(()) };
         match consumer.try_send(Delivered { message, entry }) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => {
-                Err(Error::Closed(format!("more was sent to consumer {id} than it has permitted")))
+                Err(Error::Closed(format!("the server exceeded the permits of consumer {id}")))
             }
         }
     }
@@ -344,7 +348,8 @@ impl Shared {
     fn tell_watcher(&self, update: CommandWatchTopicUpdate) {
         let mut state = self.state.lock();
         let id = update.watcher_id;
-        // One that does not keep up asks for the whole list, which is less than all that changed.
+        // Drop a watcher that falls behind. It then fetches the full list, which is smaller than all the
+        // updates.
         if state.watchers.get(&id).is_some_and(|watcher| watcher.try_send(update).is_err()) {
             state.watchers.remove(&id);
         }
@@ -356,13 +361,13 @@ impl Shared {
         match producer.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Error::Closed(format!(
-                "more receipts were sent to producer {id} than it has sent entries"
+                "the server sent producer {id} more receipts than it has pending entries"
             ))),
         }
     }
 }
 
-/// The request that a command answers.
+/// Returns the request id of a response, or `None` if the command is not a response.
 fn answers(command: &Command) -> Option<u64> {
     match command {
         Command::Success(answer) => Some(answer.request_id),
@@ -379,19 +384,19 @@ fn answers(command: &Command) -> Option<u64> {
     }
 }
 
-/// What is read at once, at most, unless a frame is larger.
+/// Size of the read buffer, which grows only for larger frames.
 const READ_BUFFER: usize = 64 * 1024;
 
-/// How many updates of a watch may wait to be taken.
+/// Capacity of a watcher's update channel.
 const WAITING_UPDATES: usize = 64;
 
-/// How many bytes of small frames are written at once.
+/// Maximum number of bytes of small frames that are coalesced into one write.
 const WRITE_BUFFER: usize = 64 * 1024;
 
-/// What weir calls itself in its version, which begins as Pulsar's does.
+/// Marker in weir's server version, which starts like Pulsar's.
 const WEIR: &str = "(weir ";
 
-/// What a server says of itself.
+/// The server's capabilities, from its CONNECTED response.
 struct Greeting {
     protocol_version: i32,
     max_message_size: usize,
@@ -399,7 +404,7 @@ struct Greeting {
     is_weir: bool,
 }
 
-/// Sends CONNECT; gives what the server answers.
+/// Sends CONNECT and returns the server's capabilities.
 async fn handshake<S>(
     stream: &mut S,
     hello: &Hello,
@@ -432,7 +437,7 @@ where
                 break frame;
             }
             if stream.read_buf(buffer).await.map_err(|error| lost(&error))? == 0 {
-                return Err(Error::Closed("the server closed it during the handshake".to_owned()));
+                return Err(Error::Closed("closed by the server during the handshake".to_owned()));
             }
         };
         match frame {
@@ -485,7 +490,7 @@ fn lost(error: &std::io::Error) -> Error {
     Error::Closed(error.to_string())
 }
 
-/// Writes what comes until the last handle is dropped or the peer is gone.
+/// Writes frames until the last handle is dropped or the peer disconnects.
 async fn write_all<W: AsyncWrite + Unpin>(
     mut writer: W,
     mut frames: mpsc::UnboundedReceiver<Bytes>,
@@ -512,7 +517,7 @@ async fn write_all<W: AsyncWrite + Unpin>(
     writer.shutdown().await
 }
 
-/// The reading task.
+/// The connection's reader task.
 struct Reading<R> {
     reader: R,
     decoder: Decoder,
@@ -526,12 +531,12 @@ struct Reading<R> {
 impl<R: AsyncRead + Unpin> Reading<R> {
     async fn run(mut self) {
         let error = self.read().await;
-        debug!(%error, "connection ended");
+        debug!(%error, "connection closed");
         self.shared.end(&error);
         self.writer.abort();
     }
 
-    /// Reads until it ends; gives back why.
+    /// Reads frames until the connection closes, and returns the cause.
     async fn read(&mut self) -> Error {
         let mut tick = interval_at(Instant::now() + self.keep_alive, self.keep_alive);
         let mut heard = true;
@@ -543,19 +548,19 @@ impl<R: AsyncRead + Unpin> Reading<R> {
             }
             tokio::select! {
                 read = self.reader.read_buf(&mut self.buffer) => match read {
-                    Ok(0) => return Error::Closed("the server closed it".to_owned()),
+                    Ok(0) => return Error::Closed("closed by the server".to_owned()),
                     Ok(_) => {}
                     Err(error) => return lost(&error),
                 },
                 _ = tick.tick() => {
                     if !heard {
-                        return Error::Closed(format!("the server was silent for {:?}", self.keep_alive));
+                        return Error::Closed(format!("the server sent nothing for {:?}", self.keep_alive));
                     }
                     heard = false;
                     self.reply(&CommandPing {}.into());
                 }
                 written = &mut self.writer => return match written {
-                    Ok(Ok(())) => Error::Closed("it was closed here".to_owned()),
+                    Ok(Ok(())) => Error::Closed("closed by the client".to_owned()),
                     Ok(Err(error)) => lost(&error),
                     Err(error) => Error::Closed(error.to_string()),
                 },
@@ -563,7 +568,7 @@ impl<R: AsyncRead + Unpin> Reading<R> {
         }
     }
 
-    /// Hands out all frames that have arrived; gives their number.
+    /// Dispatches all complete frames in the buffer and returns their count.
     fn take_frames(&mut self) -> Result<usize, Error> {
         let mut frames = 0;
         while let Some(frame) = self.decoder.decode(&mut self.buffer)? {
@@ -576,12 +581,12 @@ impl<R: AsyncRead + Unpin> Reading<R> {
     }
 
     fn reply(&self, command: &Command) {
-        // With the last handle gone, the writer ends, and with it this task.
+        // If the last handle was dropped, the writer is ending, and this task ends with it.
         let Some(outgoing) = self.outgoing.upgrade() else { return };
         let mut frame = BytesMut::new();
         encode(command, &mut frame);
         if outgoing.send(frame.freeze()).is_err() {
-            debug!("not written: the connection has ended");
+            debug!("dropped an outgoing frame because the connection is closed");
         }
     }
 }

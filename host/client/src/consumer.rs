@@ -1,10 +1,12 @@
-//! Consuming.
+//! The consumer.
 //!
-//! A task for each topic (or partition) subscribes, splits entries into messages and hands them to the
-//! consumer over one channel that holds as many as the consumer's queue. Permits are given back as
-//! messages get into that channel, so what a server can make us hold is twice the queue; a consumer of many topics
-//! parts that among them (`Room`). When its connection ends, or the server says so, the task subscribes again.
-//! Another task looks now and then for partitions that were added (`partitions`).
+//! One task per topic or partition subscribes, splits entries into messages and sends them to the consumer
+//! over a shared channel whose capacity is the receiver queue size. Permits are returned as messages enter
+//! that channel, so a server can make the client buffer at most twice the queue size. A consumer of many
+//! topics divides its permits among them (`PermitBudget`).
+//!
+//! A task subscribes again when its connection closes or the server closes its consumer. A separate task
+//! periodically checks for new partitions (`partitions`).
 
 mod partitions;
 mod start;
@@ -30,26 +32,28 @@ use crate::message::ReceivedMessage;
 use partitions::{Added, Partitioned};
 pub(crate) use start::{AtOnce, Started, Starter};
 
-/// How a consumer subscribes.
+/// Options for a [`Consumer`].
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// How the subscription is shared. Default: exclusive.
+    /// The subscription type. Default: exclusive.
     pub sub_type: SubType,
-    /// Where the subscription begins if it is new. Default: with what comes from now on.
+    /// The start position of a new subscription. Default: latest.
     pub initial_position: InitialPosition,
-    /// Whether it outlives its consumers. Default: true.
+    /// Whether the subscription outlives its consumers. Default: true.
     pub durable: bool,
-    /// Its name, by which the server knows it when it connects anew. Without one it gets one that no other has.
+    /// The consumer name, by which the server recognizes the consumer when it reconnects. Default: a unique
+    /// generated name.
     pub name: Option<String>,
-    /// What it says of itself.
+    /// The consumer's metadata properties.
     pub properties: Vec<(String, String)>,
-    /// How many messages of a topic may be under way. At least 1. Default: 1000.
+    /// The receiver queue size: the maximum number of messages in flight per topic. At least 1.
+    /// Default: 1000.
     pub queue: u32,
-    /// How many of all topics and partitions together: each has an equal share, at least 1. Default: 50,000, as
-    /// Pulsar's clients allow all partitions of a topic.
+    /// The maximum number of messages in flight across all topics and partitions. Each gets an equal share of
+    /// at least 1. Default: 50,000, which is the limit of Pulsar's clients across the partitions of a topic.
     pub total_queue: u32,
-    /// Whether a topic that does not exist may come into being. Default: true. Say false for topics that
-    /// come from a list: one that was deleted meanwhile would come back.
+    /// Whether the server may auto-create a missing topic. Default: true. Set it to false for topics that
+    /// come from a listing, or a topic that was deleted in the meantime would be recreated.
     pub create_topic: bool,
 }
 
@@ -68,45 +72,46 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// A consumer of one or more topics under one subscription. Topics may be added and given up while it consumes.
+/// A consumer of one or more topics under one subscription. Topics can be added and removed at any time.
 ///
-/// Dropped, it is closed on the server as well as can be done; [`Consumer::close`] waits for that.
+/// Dropping it closes it on the server on a best-effort basis. Use [`Consumer::close`] to wait for the
+/// server.
 #[derive(Debug)]
 pub struct Consumer {
-    /// For topics that are added.
+    /// Subscribes to additional topics.
     starter: Starter,
     messages: mpsc::Receiver<Result<ReceivedMessage, Error>>,
-    /// Topics and partitions, each with a number that no other has had.
+    /// The subscribed topics and partitions, keyed by a number that is never reused.
     sources: BTreeMap<usize, Source>,
-    /// The topics that may get more partitions, and those partitions.
+    /// The partitioned topics, which may gain partitions. New partitions arrive through `added`.
     partitioned: Arc<Partitioned>,
     added: mpsc::Receiver<Added>,
-    /// Taken by the task that looks for partitions, which starts with the first partitioned topic.
+    /// Moved into the partition discovery task, which starts with the first partitioned topic.
     adding: Option<mpsc::Sender<Added>>,
     timeout: Duration,
 }
 
-/// One topic or partition, as the consumer's handle sees it.
+/// The consumer's handle to the task of one topic or partition.
 #[derive(Debug)]
 pub(crate) struct Source {
     topic: Arc<str>,
     id: u64,
-    /// The connection on which it is subscribed; `None` while it connects again.
+    /// The connection of the subscription. `None` while reconnecting.
     connection: watch::Receiver<Option<Connection>>,
-    /// Asks the task to close it, and to say what came of that.
+    /// Asks the task to close the consumer and report the result.
     close: oneshot::Sender<Closed>,
-    /// Set when it is closed: a subscription that ends then is not taken up again.
+    /// Set while closing, so that the task does not subscribe again.
     closing: Arc<AtomicBool>,
 }
 
-/// What came of closing a topic.
+/// The channel for the result of closing a topic's consumer.
 type Closed = oneshot::Sender<Result<(), Error>>;
 
 impl Client {
-    /// Subscribes to topics, each with all its partitions.
+    /// Subscribes to topics, including all their partitions.
     ///
     /// # Errors
-    /// When the server refuses one of them; those subscribed before it are closed again.
+    /// Fails if the server rejects any topic. The topics that were already subscribed are then closed.
     pub async fn subscribe(
         &self,
         topics: &[String],
@@ -118,7 +123,8 @@ impl Client {
         Ok(consumer)
     }
 
-    /// A consumer of no topic yet. It lasts as long as the sender, or its last topic.
+    /// Creates a consumer without topics. It stays open while the returned sender or any of its topics
+    /// exists.
     pub(crate) fn consumer(
         &self,
         subscription: &str,
@@ -142,26 +148,27 @@ impl Client {
 }
 
 impl Consumer {
-    /// The subscription.
+    /// Returns the subscription name.
     pub fn subscription(&self) -> &str {
         &self.starter.subscription
     }
 
-    /// The topics and partitions that are subscribed.
+    /// Returns the subscribed topics and partitions.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &str> {
         self.sources.values().map(|source| &*source.topic)
     }
 
-    /// Subscribes to one more topic, with all its partitions, and those that are added later, which are consumed from
-    /// their first message on. What is subscribed already stays as it is.
+    /// Subscribes to another topic, including all its partitions. Partitions that are added later are
+    /// consumed from their first message. Topics that are already subscribed are unaffected.
     ///
     /// # Errors
-    /// When the server refuses; the other topics are not touched. [`Error::Ended`]: all topics have ended.
+    /// Fails if the server rejects the topic; the other topics are unaffected. Returns [`Error::Ended`] if
+    /// all of the consumer's topics have already ended.
     pub async fn subscribe_topic(&mut self, topic: &str) -> Result<(), Error> {
         self.subscribe_topics(&[topic.to_owned()]).await
     }
 
-    /// All of them or none.
+    /// Subscribes to all of the topics or, on an error, to none.
     async fn subscribe_topics(&mut self, topics: &[String]) -> Result<(), Error> {
         let mut asked = AtOnce::new();
         for topic in topics {
@@ -189,11 +196,13 @@ impl Consumer {
         Ok(())
     }
 
-    /// Deletes the subscription of one topic, or of all its partitions, with its cursors, and consumes the others.
-    /// Messages of it that have come may still be received, and not be acknowledged.
+    /// Deletes the subscription and its cursors on one topic, including all its partitions, and continues to
+    /// consume the other topics. Messages of that topic that are already queued may still be received, but
+    /// cannot be acknowledged.
     ///
     /// # Errors
-    /// When it is not subscribed, the subscription has other consumers there, or the server does not answer in time.
+    /// Fails if the topic is not subscribed, the subscription has other consumers on it, or the request times
+    /// out.
     pub async fn unsubscribe_topic(&mut self, topic: &str) -> Result<(), Error> {
         let numbers = self.numbers_of(topic)?;
         for number in &numbers {
@@ -204,10 +213,11 @@ impl Consumer {
         self.close_sources(&numbers).await
     }
 
-    /// Consumes one topic, or its partitions, no longer; the subscription stays, with what is not acknowledged.
+    /// Stops consuming one topic, including all its partitions. The subscription and its unacknowledged
+    /// messages remain on the server.
     ///
     /// # Errors
-    /// When it is not subscribed, or the server does not answer in time.
+    /// Fails if the topic is not subscribed or the request times out.
     pub async fn close_topic(&mut self, topic: &str) -> Result<(), Error> {
         let numbers = self.numbers_of(topic)?;
         self.partitioned.lock().remove(topic);
@@ -230,31 +240,32 @@ impl Consumer {
         self.closed(outcomes).await
     }
 
-    /// What subscribes to topics for this consumer, elsewhere too.
+    /// Returns the subscriber, which other tasks can clone to subscribe to topics for this consumer.
     pub(crate) fn starter(&self) -> &Starter {
         &self.starter
     }
 
-    /// Takes in a topic that was subscribed for this consumer.
+    /// Adds a topic that was subscribed for this consumer.
     pub(crate) fn attach(&mut self, started: Started) {
         let (number, source) = started.attach();
         self.sources.insert(number, source);
     }
 
-    /// Gives up a topic or partition without waiting for the server. False if it was not there.
+    /// Closes a topic or partition without waiting for the server. Returns false if it was not subscribed.
     pub(crate) fn detach(&mut self, topic: &str) -> bool {
         let found = self.sources.iter().find(|(_, source)| *source.topic == *topic);
         let Some(number) = found.map(|(number, _)| *number) else { return false };
-        // Nobody wants to know what comes of it.
+        // The result of the close is not needed.
         drop(self.sources.remove(&number).and_then(Source::close));
         true
     }
 
-    /// Waits for the next message, for as long as it takes. Safe to drop and call again.
+    /// Waits for the next message, without a timeout. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Entry`]: an entry cannot be read; the next ones can. [`Error::TopicEnded`]: one of the topics has
-    /// ended; the others go on. [`Error::Ended`]: all have.
+    /// - [`Error::Entry`]: an entry cannot be decoded. Later entries are unaffected.
+    /// - [`Error::TopicEnded`]: one topic has ended. The other topics continue.
+    /// - [`Error::Ended`]: all topics have ended.
     pub async fn receive(&mut self) -> Result<ReceivedMessage, Error> {
         let received = loop {
             tokio::select! {
@@ -264,35 +275,37 @@ impl Consumer {
             }
         };
         if let Err(Error::TopicEnded { topic, .. }) = &received {
-            // One of the same name may have been subscribed since.
+            // Keep a topic of the same name that has been subscribed since.
             self.sources.retain(|_, source| source.topic != *topic || source.connection.borrow().is_some());
         }
         received
     }
 
-    /// Waits for the next message at most so long; `Ok(None)` if none has come.
+    /// Waits up to `wait` for the next message. Returns `Ok(None)` on timeout.
     ///
     /// # Errors
-    /// As [`Consumer::receive`].
+    /// Same as [`Consumer::receive`].
     pub async fn receive_within(&mut self, wait: Duration) -> Result<Option<ReceivedMessage>, Error> {
-        // Not in time is an answer here.
+        // A timeout is not an error here.
         timeout(wait, self.receive()).await.ok().transpose()
     }
 
-    /// Acknowledges a message, and waits until the server has taken note.
+    /// Acknowledges a message and waits for the server's confirmation.
     ///
-    /// A message of a batch is acknowledged by its index. The entry is done when all of it is.
+    /// A batched message is acknowledged by its batch index. The entry is complete once all its messages are
+    /// acknowledged.
     ///
     /// # Errors
-    /// When the server cannot, or is not there in time: the message will come again.
+    /// Fails if the server rejects the acknowledgement or does not respond in time. The message will then be
+    /// redelivered.
     pub async fn acknowledge(&self, message: &ReceivedMessage) -> Result<(), Error> {
         self.acknowledge_all([message]).await
     }
 
-    /// Acknowledges messages, in one request for each of their topics.
+    /// Acknowledges several messages, with one request per topic.
     ///
     /// # Errors
-    /// As [`Consumer::acknowledge`].
+    /// Same as [`Consumer::acknowledge`].
     pub async fn acknowledge_all<'m>(
         &self,
         messages: impl IntoIterator<Item = &'m ReceivedMessage>,
@@ -305,7 +318,7 @@ impl Consumer {
             };
             self.source(message)?;
             let of_source = ids.entry(message.source).or_default();
-            // The last word on an entry says all that the ones before it said.
+            // The latest ack set of an entry includes all earlier ones.
             match of_source.last_mut().filter(|last| same_entry(last, &id)) {
                 Some(last) => *last = id,
                 None => of_source.push(id),
@@ -318,10 +331,11 @@ impl Consumer {
         Ok(())
     }
 
-    /// Acknowledges a message and all before it of its topic or partition. Not for shared subscriptions.
+    /// Acknowledges a message and all earlier messages of its topic or partition. Not available on shared
+    /// subscriptions.
     ///
     /// # Errors
-    /// As [`Consumer::acknowledge`].
+    /// Same as [`Consumer::acknowledge`].
     pub async fn acknowledge_cumulative(&self, message: &ReceivedMessage) -> Result<(), Error> {
         let id = match &message.batch {
             Some(batch) => batch.acknowledge_up_to(&message.id),
@@ -330,10 +344,10 @@ impl Consumer {
         self.send_ack(self.source(message)?, AckType::Cumulative, vec![id]).await
     }
 
-    /// Asks for everything again that has not been acknowledged.
+    /// Requests redelivery of all unacknowledged messages.
     ///
     /// # Errors
-    /// When a topic is not connected in time.
+    /// Fails if a topic does not reconnect within the timeout.
     pub async fn redeliver(&self) -> Result<(), Error> {
         for source in self.sources.values() {
             self.ask_again(source, Vec::new()).await?;
@@ -341,11 +355,12 @@ impl Consumer {
         Ok(())
     }
 
-    /// Asks for these messages again. With one of a batch come the others of it that are not acknowledged; and on a
-    /// subscription that is not shared, all of its topic or partition that are not.
+    /// Requests redelivery of the given messages. For a batched message, the other unacknowledged messages of
+    /// its batch are redelivered too. On a subscription that is not shared, all unacknowledged messages of
+    /// the topic or partition are redelivered.
     ///
     /// # Errors
-    /// When the topic of one is not subscribed any more, or not connected in time.
+    /// Fails if a message's topic is no longer subscribed or does not reconnect within the timeout.
     pub async fn redeliver_messages<'m>(
         &self,
         messages: impl IntoIterator<Item = &'m ReceivedMessage>,
@@ -365,7 +380,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// For these entries, or for all that are not acknowledged if there are none.
+    /// Requests redelivery of the given entries, or of all unacknowledged entries if the list is empty.
     async fn ask_again(&self, source: &Source, message_ids: Vec<MessageIdData>) -> Result<(), Error> {
         let connection = self.connected(source).await?;
         let command = CommandRedeliverUnacknowledgedMessages {
@@ -377,14 +392,14 @@ impl Consumer {
         Ok(())
     }
 
-    /// Closes the consumer; the subscription stays, with what is not acknowledged.
+    /// Closes the consumer. The subscription and its unacknowledged messages remain on the server.
     ///
     /// # Errors
-    /// When a server does not answer in time. The consumer is of no use in any case.
+    /// Fails if a server does not respond in time. The consumer is closed locally in any case.
     pub async fn close(mut self) -> Result<(), Error> {
         let sources = std::mem::take(&mut self.sources);
         let outcomes = sources.into_values().filter_map(Source::close).collect();
-        // From here on the tasks find that nobody receives, and look for their order.
+        // Wakes tasks that are blocked on the full channel, so that they see the close request.
         self.messages.close();
         self.closed(outcomes).await
     }
@@ -401,17 +416,17 @@ impl Consumer {
         result
     }
 
-    /// The topic that a message came from.
+    /// Returns the source of a message's topic.
     fn source(&self, message: &ReceivedMessage) -> Result<&Source, Error> {
         let not_any_more = || Error::NotSubscribed { topic: message.topic.to_string() };
         self.sources.get(&message.source).ok_or_else(not_any_more)
     }
 
-    /// Deletes the subscription, with its cursors, and closes the consumer.
+    /// Deletes the subscription and its cursors, and closes the consumer.
     ///
     /// # Errors
-    /// When the subscription has other consumers, or a server does not answer in time. The consumer is of
-    /// no use in any case.
+    /// Fails if the subscription has other consumers or a server does not respond in time. The consumer is
+    /// closed locally in any case.
     pub async fn unsubscribe(self) -> Result<(), Error> {
         for source in self.sources.values() {
             self.unsubscribe_source(source).await?;
@@ -422,7 +437,7 @@ impl Consumer {
     async fn unsubscribe_source(&self, source: &Source) -> Result<(), Error> {
         let connection = self.connected(source).await?;
         let consumer_id = source.id;
-        // Its end is what is wanted; subscribed again, the subscription would come back.
+        // Stop the task from subscribing again, which would recreate the subscription.
         source.closing.store(true, Ordering::Relaxed);
         let unsubscribed = connection
             .request(|request_id| CommandUnsubscribe { consumer_id, request_id, ..Default::default() })
@@ -461,7 +476,7 @@ impl Consumer {
         }
     }
 
-    /// The connection on which the source is subscribed, once it is.
+    /// Waits until the source is subscribed and returns its connection.
     async fn connected(&self, source: &Source) -> Result<Connection, Error> {
         let mut connection = source.connection.clone();
         match timeout(self.timeout, connection.wait_for(Option::is_some)).await {
@@ -473,7 +488,7 @@ impl Consumer {
 }
 
 impl Source {
-    /// Orders the task to close it. None if the task has ended: there is nothing to close.
+    /// Asks the task to close the consumer. Returns `None` if the task has already ended.
     fn close(self) -> Option<oneshot::Receiver<Result<(), Error>>> {
         self.closing.store(true, Ordering::Relaxed);
         let (closed, outcome) = oneshot::channel();
@@ -481,7 +496,7 @@ impl Source {
     }
 }
 
-/// The protocol version from which acknowledgements are answered.
+/// The first protocol version with acknowledgement receipts.
 const ACK_RECEIPTS: i32 = 17;
 
 fn same_entry(one: &MessageIdData, other: &MessageIdData) -> bool {

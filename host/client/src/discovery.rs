@@ -1,8 +1,11 @@
-//! Which topics match a pattern, and which come and go.
+//! Topic discovery: tracks the topics that match a pattern as they are created and deleted.
 //!
-//! They are listed first, by the server's lister (PIP-452). Then the server is asked to tell of changes (PIP-145), if
-//! it offers that; with properties only weir is, since the watches of others know of none. In any case they are listed again now and then, with the hash of what is known: a server that
-//! tells nothing, or a change that was lost, costs time and no topic. A listing that fails changes nothing.
+//! Discovery first lists the topics through the server's lister (PIP-452), then starts a topic list watch
+//! (PIP-145) if the server supports it. If the client has listing properties, it watches only on weir,
+//! because other servers' watches ignore them.
+//!
+//! Discovery also polls periodically with the hash of the known list, so a server without watches or a lost
+//! update only delays a change. A failed listing leaves the known topics unchanged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,17 +23,17 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// How topics are discovered.
+/// Options for topic discovery.
 #[derive(Clone, Debug)]
 pub struct DiscoveryOptions {
-    /// What the client says of itself to the server's lister. Default: nothing. With properties, a server that is not
-    /// weir is not asked to tell of changes: it would tell of topics that the lister keeps back.
+    /// The properties that the client passes to the server's lister. Default: none. If any are set, the
+    /// client watches only on weir, because other servers would report topics that the lister hides.
     pub properties: Vec<(String, String)>,
-    /// Of which domains. Only persistent topics are watched. Default: persistent.
+    /// The topic domains to list. Watching is used only in persistent mode. Default: persistent.
     pub mode: TopicsMode,
-    /// How often topics are listed again. Default: 60 s, as all clients.
+    /// The polling interval. Default: 60 s, as in other Pulsar clients.
     pub period: Duration,
-    /// Whether the server is asked to tell of changes, if it offers that. Default: true.
+    /// Whether to watch for changes if the server supports it. Default: true.
     pub watch: bool,
 }
 
@@ -45,31 +48,33 @@ impl Default for DiscoveryOptions {
     }
 }
 
-/// What has changed. Full names, partitions one by one, in order; never are both empty.
+/// A change in the set of matching topics. Both lists hold sorted full names, with each partition listed
+/// separately. At least one list is non-empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicChange {
-    /// Topics that match now.
+    /// Topics that have started to match.
     pub gained: Vec<String>,
-    /// Topics that do not any more, or are not there.
+    /// Topics that no longer match or no longer exist.
     pub lost: Vec<String>,
 }
 
-/// The topics of one namespace that match a pattern, kept up to date by [`Discovery::next`].
+/// The topics of one namespace that match a pattern. Call [`Discovery::next`] to keep the set up to date.
 #[derive(Debug)]
 pub struct Discovery {
     client: Client,
     namespace: String,
     pattern: String,
     options: DiscoveryOptions,
-    /// What is known, and what of it has been told: [`next`](Self::next) may be dropped between the two.
+    /// The latest known topics. They are tracked separately from the reported ones so that
+    /// [`next`](Self::next) is cancel safe.
     known: BTreeSet<String>,
     told: BTreeSet<String>,
     watch: Option<Watching>,
-    /// When topics are listed again.
+    /// The time of the next poll.
     due: Instant,
 }
 
-/// A watch that the server has begun.
+/// A topic list watch on the server, closed on drop.
 #[derive(Debug)]
 struct Watching {
     id: u64,
@@ -77,15 +82,15 @@ struct Watching {
     updates: mpsc::Receiver<CommandWatchTopicUpdate>,
 }
 
-/// How long to wait before another try to watch or list after one that failed, or a period if that is less.
+/// Delay before retrying a failed watch or listing, unless the polling interval is shorter.
 const RETRY: Duration = Duration::from_secs(5);
 
 impl Client {
-    /// Lists the topics that match `pattern` (`tenant/namespace/REGEX`, with or without a domain; the whole name
-    /// has to match), and begins to follow what comes and goes.
+    /// Lists the topics that match `pattern` and starts tracking changes. The pattern is
+    /// `tenant/namespace/REGEX`, with or without a domain, and must match the entire topic name.
     ///
     /// # Errors
-    /// When the pattern lies in no namespace, or the server refuses to list.
+    /// Fails if the pattern does not start with a namespace or the server rejects the listing.
     pub async fn discover(&self, pattern: &str, options: DiscoveryOptions) -> Result<Discovery, Error> {
         let namespace = namespace_of(pattern)?;
         let due = Instant::now() + options.period;
@@ -107,17 +112,18 @@ impl Client {
 }
 
 impl Discovery {
-    /// The topics that match, as told so far: full names, partitions one by one.
+    /// Returns the matching topics as of the last reported change. The names are full names, with each
+    /// partition listed separately.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &str> {
         self.told.iter().map(String::as_str)
     }
 
-    /// Whether the server tells of changes.
+    /// Returns whether a watch is active, so that the server pushes changes.
     pub fn is_watched(&self) -> bool {
         self.watch.is_some()
     }
 
-    /// Waits for the next change. Safe to drop and call again.
+    /// Waits for the next change. This method is cancel safe.
     pub async fn next(&mut self) -> TopicChange {
         loop {
             if self.known != self.told {
@@ -133,8 +139,9 @@ impl Discovery {
                     update = watching.updates.recv() => match update {
                         Some(update) => self.apply(update),
                         None => {
-                            // Its connection has ended, or it was too slow: what was missed is listed at once.
-                            info!(pattern = self.pattern, "the watch of topics has ended; it is begun anew");
+                            // The connection closed or the update channel overflowed. List immediately to
+                            // catch up.
+                            info!(pattern = self.pattern, "topic list watch ended; restarting it");
                             self.watch = None;
                             self.due = Instant::now();
                         }
@@ -155,16 +162,16 @@ impl Discovery {
         }
         self.known.extend(update.new_topics);
         if update.topics_hash != topic_list_hash(&self.known) {
-            debug!(pattern = self.pattern, "the server's list is another one; topics are listed again");
+            debug!(pattern = self.pattern, "topic list hash differs from the server's; listing again");
             self.due = Instant::now();
         }
     }
 
-    /// Lists again, and watches again if the watch has ended. What fails is tried again.
+    /// Lists the topics and restarts the watch if it has ended. Schedules a retry on failure.
     async fn look_again(&mut self) {
         self.due = Instant::now() + self.options.period;
         if let Err(error) = self.list().await {
-            warn!(pattern = self.pattern, %error, "topics could not be listed; those that are known stay");
+            warn!(pattern = self.pattern, %error, "cannot list topics; keeping the known topics");
             self.due = Instant::now() + self.options.period.min(RETRY);
         } else if self.watch.is_none() {
             self.begin_watch().await;
@@ -173,7 +180,7 @@ impl Discovery {
 
     async fn list(&mut self) -> Result<(), Error> {
         let hash = topic_list_hash(&self.known);
-        // Asked with the hash of nothing, a server would say of an empty list that it has not changed: so it has.
+        // With the hash of an empty list, the server reports an empty list as unchanged, which is correct.
         let listed = self
             .client
             .topics_of_namespace(
@@ -194,7 +201,7 @@ impl Discovery {
         Ok(())
     }
 
-    /// Asks the server to tell of changes. If it does not, topics are listed now and then.
+    /// Starts a watch if possible. Without one, discovery relies on polling.
     async fn begin_watch(&mut self) {
         if !self.options.watch || self.options.mode != TopicsMode::Persistent {
             return;
@@ -208,19 +215,20 @@ impl Discovery {
                 }
             }
             Err(error) if error.is_permanent() => {
-                info!(pattern = self.pattern, %error, "topics are not watched, but listed now and then");
+                info!(pattern = self.pattern, %error, "cannot watch topics; polling instead");
                 self.options.watch = false;
             }
             Err(error) => {
-                info!(pattern = self.pattern, %error, "topics are not watched yet");
+                info!(pattern = self.pattern, %error, "cannot watch topics yet; will retry");
                 self.due = self.due.min(Instant::now() + RETRY);
             }
         }
     }
 
-    /// A watch, and the list if it is not what is known; none if the server does not offer watches.
+    /// Starts a watch and returns it, along with the server's list if that differs from the known one.
+    /// Returns `None` if the server cannot provide a suitable watch.
     async fn watch(&self) -> Result<Option<(Watching, Option<BTreeSet<String>>)>, Error> {
-        // By the connection that listed: the server knows our properties from there.
+        // Use the same connection as the listing, which is how the server knows the client's properties.
         let connection = self.client.service().await?;
         if !connection.offers_watches || !(connection.is_weir || self.options.properties.is_empty()) {
             return Ok(None);
@@ -256,10 +264,10 @@ impl Drop for Watching {
     }
 }
 
-/// The id of a request whose answer nobody hears; requests that are heard count from 0.
+/// Request id for requests whose response is ignored. Regular request ids count up from 0.
 const UNHEARD: u64 = u64::MAX - 1;
 
-/// The namespace that a pattern lies in: its first two parts, which are taken as they stand.
+/// Returns the namespace of a pattern: its first two segments, taken literally.
 fn namespace_of(pattern: &str) -> Result<String, Error> {
     let rest = pattern.split_once("://").map_or(pattern, |(_, rest)| rest);
     let mut parts = rest.splitn(3, '/');
@@ -274,13 +282,14 @@ fn namespace_of(pattern: &str) -> Result<String, Error> {
     }
 }
 
-/// Those that match, where the server could not say: the whole base name without its domain, as all do.
+/// Applies the pattern locally when the server has not. Like other Pulsar clients, it matches the entire base
+/// name without the domain.
 fn matching(pattern: &str, topics: Vec<String>) -> Result<BTreeSet<String>, Error> {
     let without_domain = |name: &str| name.split_once("://").map_or(name, |(_, rest)| rest).to_owned();
     let whole =
         Regex::new(&format!(r"\A(?:{})\z", without_domain(pattern))).map_err(|error| Error::Pattern {
             pattern: pattern.to_owned(),
-            reason: format!("the server does not apply it, nor can it be applied here: {error}"),
+            reason: format!("the server did not apply the pattern, and the client cannot compile it: {error}"),
         })?;
     let base = |name: &str| match name.rsplit_once("-partition-") {
         Some((base, index)) if index.parse::<u32>().is_ok_and(|n| n.to_string() == index) => {
@@ -291,13 +300,13 @@ fn matching(pattern: &str, topics: Vec<String>) -> Result<BTreeSet<String>, Erro
     Ok(topics.into_iter().filter(|topic| whole.is_match(&base(topic))).collect())
 }
 
-/// Hashes a list of topics as Pulsar does: CRC32C over the names, sorted by UTF-16 units and joined with `,`, as eight
-/// hex digits, low byte first.
+/// Hashes a topic list as Pulsar does: CRC32C over the names, sorted by UTF-16 code units and joined by `,`,
+/// as eight hex digits, low byte first.
 ///
 /// Source: Pulsar `TopicList.calculateHash`.
 pub(crate) fn topic_list_hash(topics: &BTreeSet<String>) -> String {
     let mut sorted: Vec<&str> = topics.iter().map(String::as_str).collect();
-    // Names are in the order of their bytes, which is another one only for characters beyond U+FFFF.
+    // The set is in byte order, which differs from UTF-16 order only for characters above U+FFFF.
     sorted.sort_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
     format!("{:08x}", crc32c::crc32c(sorted.join(",").as_bytes()).swap_bytes())
 }

@@ -1,129 +1,130 @@
-//! What can go wrong with a request, and with the connection that carries it.
+//! Errors of the binary protocol client.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_wire::pulsar::{DecodeError, EntryError, ServerError};
 
-/// Why a call failed. Cheap to clone: a connection's end is told to all who wait on it.
+/// The error of a client, producer or consumer call. It is cheap to clone, because a connection error is
+/// passed to every pending request.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The service address cannot be used.
-    #[error("{url:?} is no service address: {reason}")]
+    /// The service URL is invalid.
+    #[error("invalid service URL {url:?}: {reason}")]
     Url {
-        /// The address.
+        /// The URL as given.
         url: String,
-        /// What is wrong with it, and what was expected.
+        /// The problem and the expected format.
         reason: &'static str,
     },
-    /// The server cannot be reached.
+    /// The server is unreachable.
     #[error("cannot connect to {address}: {source}")]
     Connect {
-        /// Host and port.
+        /// The host and port.
         address: String,
-        /// What the system said.
+        /// The I/O error.
         source: Arc<std::io::Error>,
     },
-    /// The connection ended before the answer came. Whether the request was done is not known.
-    #[error("the connection ended: {0}")]
+    /// The connection closed before the response arrived. The request may or may not have taken effect.
+    #[error("connection closed: {0}")]
     Closed(String),
-    /// No answer in time. Whether the request was done is not known.
-    #[error("{} was not answered within {after:?}", in_words(request))]
+    /// The request timed out. It may or may not have taken effect.
+    #[error("{} timed out after {after:?}", describe(request))]
     Timeout {
-        /// What was asked: the command's name in Pulsar's protocol.
+        /// The request's command name in the Pulsar protocol.
         request: &'static str,
-        /// How long was waited.
+        /// The timeout that elapsed.
         after: Duration,
     },
-    /// The server refused.
-    #[error("{} was refused: {}", in_words(request), reason(*error, message))]
+    /// The server rejected the request.
+    #[error("{} failed: {}", describe(request), reason(*error, message))]
     Server {
-        /// What was asked: the command's name in Pulsar's protocol.
+        /// The request's command name in the Pulsar protocol.
         request: &'static str,
-        /// Its code.
+        /// The server's error code.
         error: ServerError,
-        /// Its reason.
+        /// The server's error message.
         message: String,
     },
-    /// The server answered something that does not answer the request.
-    #[error("the server does not keep to the protocol: {} was answered by {answer}", in_words(request))]
+    /// The server responded with the wrong command.
+    #[error("protocol violation while {}: the server responded with {answer}", describe(request))]
     Answer {
-        /// What was asked: the command's name in Pulsar's protocol.
+        /// The request's command name in the Pulsar protocol.
         request: &'static str,
-        /// The answer's name.
+        /// The response's command name.
         answer: &'static str,
     },
-    /// What the server sent is not the protocol.
-    #[error("the server does not keep to the protocol: {0}")]
+    /// The server sent data that is not a valid Pulsar frame.
+    #[error("protocol violation by the server: {0}")]
     Protocol(#[from] DecodeError),
-    /// An entry that was received cannot be read. It is not acknowledged.
-    #[error("entry {ledger}:{entry} of {topic} cannot be read: {source}")]
+    /// A received entry cannot be decoded. It is not acknowledged.
+    #[error("cannot decode entry {ledger}:{entry} of {topic}: {source}")]
     Entry {
-        /// Its topic.
+        /// The topic or partition.
         topic: Arc<str>,
-        /// Its ledger.
+        /// The ledger id.
         ledger: u64,
-        /// Its number in there.
+        /// The entry id.
         entry: u64,
-        /// Why.
+        /// The decoding error.
         source: Arc<EntryError>,
     },
-    /// A message cannot be packed.
-    #[error("the message cannot be packed: {0}")]
+    /// A message cannot be compressed.
+    #[error("cannot compress the message: {0}")]
     Pack(String),
-    /// The message is larger than the server takes.
-    #[error("the message has {size} bytes with its metadata; the server takes {limit}")]
+    /// The message exceeds the server's size limit.
+    #[error("the message is {size} bytes including metadata; the server's limit is {limit}")]
     TooLarge {
-        /// Its size, packed, with its metadata.
+        /// The size after compression, including metadata, in bytes.
         size: usize,
-        /// The server's limit.
+        /// The server's limit, in bytes.
         limit: usize,
     },
-    /// The producer or consumer was closed.
+    /// The producer or consumer is closed.
     #[error("the {0} is closed")]
     Ended(&'static str),
-    /// One topic of a consumer has ended; the others go on.
-    #[error("the consumer of {topic} has ended: {source}")]
+    /// A consumer has stopped consuming one of its topics. The other topics continue.
+    #[error("the consumer of {topic} has stopped: {source}")]
     TopicEnded {
         /// The topic or partition.
         topic: Arc<str>,
-        /// Why it cannot be subscribed again.
+        /// The permanent error that prevents subscribing again.
         source: Arc<Error>,
     },
-    /// The consumer does not consume the topic, or not any more.
+    /// The consumer is not, or is no longer, subscribed to the topic.
     #[error("topic {topic} is not subscribed")]
     NotSubscribed {
         /// The topic.
         topic: String,
     },
-    /// A pattern of topics cannot be used.
-    #[error("pattern {pattern:?}: {reason}")]
+    /// A topic pattern is invalid.
+    #[error("invalid topic pattern {pattern:?}: {reason}")]
     Pattern {
         /// The pattern.
         pattern: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
-    /// Lookups go from server to server, without end.
+    /// A topic lookup exceeded the redirect limit.
     #[error("the lookup of {topic} was redirected {redirects} times")]
     Redirects {
         /// The topic.
         topic: String,
-        /// How often.
+        /// The number of redirects.
         redirects: u32,
     },
 }
 
-/// What a command asks for, for people: they do not know the protocol.
-fn in_words<'r>(request: &&'r str) -> &'r str {
+/// Describes a request for users who do not know the protocol's command names.
+fn describe<'r>(request: &&'r str) -> &'r str {
     match *request {
         "CONNECT" => "connecting",
-        "LOOKUP" => "looking the topic up",
-        "PARTITIONED_METADATA" => "asking for the topic's partitions",
-        "GET_TOPICS_OF_NAMESPACE" => "listing the topics",
-        "WATCH_TOPIC_LIST" => "watching the topics",
-        "PRODUCER" => "opening the producer",
+        "LOOKUP" => "looking up the topic",
+        "PARTITIONED_METADATA" => "fetching partition metadata",
+        "GET_TOPICS_OF_NAMESPACE" => "listing topics",
+        "WATCH_TOPIC_LIST" => "watching topics",
+        "PRODUCER" => "creating the producer",
         "SEND" => "sending",
         "CLOSE_PRODUCER" => "closing the producer",
         "SUBSCRIBE" => "subscribing",
@@ -131,18 +132,18 @@ fn in_words<'r>(request: &&'r str) -> &'r str {
         "SEEK" => "seeking",
         "UNSUBSCRIBE" => "unsubscribing",
         "CLOSE_CONSUMER" => "closing the consumer",
-        "GET_LAST_MESSAGE_ID" => "asking for the last message",
+        "GET_LAST_MESSAGE_ID" => "fetching the last message id",
         other => other,
     }
 }
 
-/// What the server says, or its code if it says nothing.
+/// Returns the server's error message, or its error code if the message is empty.
 pub(crate) fn reason(error: ServerError, message: &str) -> String {
     if message.is_empty() { error.to_string() } else { message.to_owned() }
 }
 
 impl Error {
-    /// Whether another try can go no better: what was asked for is refused, not the moment.
+    /// Returns whether the error is permanent, so that retrying the same request cannot succeed.
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Server { error, .. } => matches!(

@@ -1,18 +1,18 @@
-//! The Rust client: produce, consume, list topics, over the Pulsar binary protocol; and admin calls over
-//! REST. It keeps to the protocol, so it serves for weir and for Pulsar alike.
+//! The Rust client for weir and Apache Pulsar. It produces, consumes and lists topics over the Pulsar binary
+//! protocol, and makes admin calls over REST.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | [`client`] | [`Client`]: service address, lookup, partitions, topic listing with properties (PIP-452) |
-//! | [`producer`] | [`Producer`]: batches, packs, sends; sends again after a reconnect |
-//! | [`consumer`] | [`Consumer`]: subscribes, splits batches, acknowledges |
-//! | [`discovery`] | [`Discovery`]: which topics match a pattern, told of by the server or listed now and then |
-//! | [`pattern`] | [`PatternConsumer`]: consumes what matches, topics that come later among it |
-//! | `connection` | one connection: handshake, requests and their answers, liveness |
-//! | [`admin`] | [`Admin`]: REST, Pulsar's and weir's own |
-//! | [`blocking`] | the same for code that is not async |
+//! | [`client`] | [`Client`]: connecting, lookup, partition metadata, topic listing with properties (PIP-452) |
+//! | [`producer`] | [`Producer`]: batching, compression, and resending after a reconnect |
+//! | [`consumer`] | [`Consumer`]: subscribing, receiving and acknowledging |
+//! | [`discovery`] | [`Discovery`]: tracks the topics that match a pattern, by watching or polling |
+//! | [`pattern`] | [`PatternConsumer`]: consumes all topics that match patterns, including new ones |
+//! | `connection` | One connection: handshake, requests and responses, keep-alive |
+//! | [`admin`] | [`Admin`]: Pulsar's admin REST API and weir's own |
+//! | [`blocking`] | The admin client for synchronous code |
 //!
-//! Every wait has a timeout, and every error says what was asked and what came of it. TLS is not spoken.
+//! Every request has a timeout, and errors name the request and the cause. TLS is not supported.
 
 pub mod admin;
 pub mod blocking;

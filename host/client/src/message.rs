@@ -1,4 +1,4 @@
-//! Messages, as the application sees them.
+//! Message and message id types.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,30 +12,30 @@ use weir_wire::pulsar::{MessageMetadata, SingleMessageMetadata};
 /// A message to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutgoingMessage {
-    /// What is sent.
+    /// The payload.
     pub payload: Bytes,
-    /// Properties, by name.
+    /// The properties, as name and value pairs.
     pub properties: Vec<(String, String)>,
-    /// Messages of one key go to one partition.
+    /// The key. Messages with the same key go to the same partition.
     pub key: Option<String>,
-    /// When it happened, in milliseconds since 1970.
+    /// The event time, in milliseconds since the Unix epoch.
     pub event_time: Option<u64>,
 }
 
 impl OutgoingMessage {
-    /// A message of that payload alone.
+    /// Creates a message with only a payload.
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self { payload: payload.into(), ..Self::default() }
     }
 
-    /// The message with one property more.
+    /// Adds a property.
     #[must_use]
     pub fn property(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.push((name.into(), value.into()));
         self
     }
 
-    /// The message with that key.
+    /// Sets the key.
     #[must_use]
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
@@ -66,21 +66,21 @@ impl OutgoingMessage {
     }
 }
 
-/// Where a message lies.
+/// The position of a message in a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
-    /// The ledger.
+    /// The ledger id.
     pub ledger: u64,
-    /// The entry's number in the ledger.
+    /// The entry id within the ledger.
     pub entry: u64,
-    /// The partition; −1 without partitions.
+    /// The partition index, or −1 if the topic is not partitioned.
     pub partition: i32,
-    /// The message's number in its batch; −1 if it is alone.
+    /// The index within the batch, or −1 if the message is not batched.
     pub batch_index: i32,
 }
 
 impl std::fmt::Display for MessageId {
-    /// As Pulsar writes it: `ledger:entry:partition`, and the batch index if there is one.
+    /// Formats the id as Pulsar does: `ledger:entry:partition`, followed by the batch index if there is one.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}:{}", self.ledger, self.entry, self.partition)?;
         if self.batch_index >= 0 { write!(f, ":{}", self.batch_index) } else { Ok(()) }
@@ -102,43 +102,43 @@ impl MessageId {
     }
 }
 
-/// A message that was received.
+/// A received message.
 #[derive(Clone, Debug)]
 pub struct ReceivedMessage {
-    /// The topic, or the partition of it.
+    /// The topic or partition.
     pub topic: Arc<str>,
-    /// Where it lies.
+    /// The message id.
     pub id: MessageId,
-    /// How often its entry was delivered before.
+    /// The number of times that the message's entry was delivered before.
     pub redelivery_count: u32,
-    /// Who published it.
+    /// The name of the producer.
     pub producer_name: String,
-    /// Its number among its producer's.
+    /// The producer's sequence id.
     pub sequence_id: u64,
-    /// When it was published, in milliseconds since 1970.
+    /// The publish time, in milliseconds since the Unix epoch.
     pub publish_time: u64,
-    /// When it happened, in milliseconds since 1970, if its producer said so.
+    /// The event time, in milliseconds since the Unix epoch, if the producer set one.
     pub event_time: Option<u64>,
-    /// Its key.
+    /// The key.
     pub key: Option<String>,
-    /// Its properties, as its producer wrote them.
+    /// The properties, as the producer wrote them.
     pub properties: Vec<(String, String)>,
-    /// What was sent.
+    /// The payload.
     pub payload: Bytes,
-    /// Which of the consumer's topics it belongs to.
+    /// The source number of the message's topic within its consumer.
     pub(crate) source: usize,
-    /// What is still to be acknowledged of its batch; `None` if it is alone.
+    /// The acknowledgement state of the message's batch. `None` if it is not batched.
     pub(crate) batch: Option<Arc<BatchAcks>>,
 }
 
 impl ReceivedMessage {
-    /// The last property of that name.
+    /// Returns the value of a property. If the name occurs more than once, returns the last value.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.properties.iter().rev().find(|(of, _)| of == name).map(|(_, value)| value.as_str())
     }
 }
 
-/// Which messages of a batch are still to be acknowledged: the entry is done when none is.
+/// Tracks the unacknowledged messages of a batch. The entry is complete when none remain.
 #[derive(Debug)]
 pub(crate) struct BatchAcks {
     len: u32,
@@ -146,7 +146,8 @@ pub(crate) struct BatchAcks {
 }
 
 impl BatchAcks {
-    /// A batch of `len` messages of which those of `words` are still to be acknowledged; all, without words.
+    /// Creates the state for a batch of `len` messages. `words` is the `ack_set` of unacknowledged messages;
+    /// if it is empty, all are unacknowledged.
     pub(crate) fn new(len: u32, words: &[i64]) -> Self {
         let unacked = (0..len).map(|index| words.is_empty() || ack_set::is_unacked(words, index)).collect();
         Self { len, unacked: Mutex::new(unacked) }
@@ -156,14 +157,14 @@ impl BatchAcks {
         self.unacked.lock()[index as usize]
     }
 
-    /// Acknowledges one message; gives the id to send.
+    /// Marks one message as acknowledged and returns the id to send.
     pub(crate) fn acknowledge(&self, id: &MessageId) -> MessageIdData {
         let mut unacked = self.unacked.lock();
         unacked[id.batch_index as usize] = false;
         self.data(id, &unacked)
     }
 
-    /// Acknowledges it and those before it; gives the id to send.
+    /// Marks a message and all earlier ones in the batch as acknowledged, and returns the id to send.
     pub(crate) fn acknowledge_up_to(&self, id: &MessageId) -> MessageIdData {
         let mut unacked = self.unacked.lock();
         unacked[..=id.batch_index as usize].fill(false);
@@ -172,13 +173,14 @@ impl BatchAcks {
 
     fn data(&self, id: &MessageId, unacked: &[bool]) -> MessageIdData {
         let words = ack_set::from_unacked((0..self.len).filter(|index| unacked[*index as usize]));
-        // No word at all is the whole entry, which is then sent as servers know it best: plainly.
+        // An empty ack set means the entire entry. Send that as a plain acknowledgement, which servers
+        // support best.
         let batch_size = (!words.is_empty()).then_some(self.len as i32);
         MessageIdData { ack_set: words, batch_size, ..id.entry_data() }
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_done_when_all_of_it_is() {
+    fn batch_is_complete_when_all_messages_are_acked() {
         let acks = BatchAcks::new(3, &[]);
         let first = acks.acknowledge(&id(1));
         assert_eq!((first.ack_set, first.batch_size), (vec![0b101], Some(3)));
@@ -202,21 +204,21 @@ mod tests {
     }
 
     #[test]
-    fn cumulative_takes_what_lies_before() {
+    fn cumulative_ack_covers_earlier_messages() {
         let acks = BatchAcks::new(70, &[]);
         let data = acks.acknowledge_up_to(&id(65));
         assert_eq!(ack_set::unacked(&data.ack_set, 70), [66, 67, 68, 69]);
     }
 
     #[test]
-    fn what_was_acknowledged_before_is_known() {
+    fn initial_ack_set_is_applied() {
         let acks = BatchAcks::new(2, &[0b10]);
         assert!(!acks.is_unacked(0) && acks.is_unacked(1));
         assert!(acks.acknowledge(&id(1)).ack_set.is_empty());
     }
 
     #[test]
-    fn ids_are_written_as_pulsar_does() {
+    fn ids_are_formatted_like_pulsars() {
         assert_eq!(id(-1).to_string(), "5:3:-1");
         assert_eq!(id(2).to_string(), "5:3:-1:2");
     }

@@ -1,12 +1,13 @@
-//! Consuming all topics that match patterns, those that come later among them.
+//! The pattern consumer, which consumes all topics that match its patterns, including topics created later.
 //!
-//! A task follows what comes and goes ([`Discovery`]) and subscribes to what comes, once however many patterns it
-//! matches; the consumer takes it in with the next receive. A topic that cannot be subscribed is told of and tried
-//! again, and holds no other back. What goes is closed, and its cursor stays: a topic that was missing from a list by
-//! mistake goes on where it was.
+//! A background task tracks the matching topics ([`Discovery`]) and subscribes to each once, however many
+//! patterns it matches. The consumer attaches the topic on its next receive. If subscribing fails, the
+//! listener is notified and the task retries without blocking other topics. A topic that disappears from the
+//! listing is closed but keeps its cursor, so a topic that was omitted by mistake resumes where it left off.
 //!
-//! What comes later is subscribed from its first message on, whatever the options say: messages that came before it was
-//! found would be lost else, as they are with Pulsar's clients (apache/pulsar#7157).
+//! A topic that is discovered later is consumed from its first message, regardless of the options. Otherwise,
+//! messages published before its discovery would be lost, as they are with Pulsar's clients
+//! (apache/pulsar#7157).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,30 +27,31 @@ use crate::discovery::{Discovery, DiscoveryOptions, TopicChange};
 use crate::error::Error;
 use crate::message::ReceivedMessage;
 
-/// What has become of a topic or partition of a pattern.
+/// A change in the state of a pattern consumer's topic or partition.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum TopicEvent {
-    /// It is consumed from now on.
+    /// The topic is now being consumed.
     Gained(String),
-    /// It is not consumed any more: it is gone, or does not match.
+    /// The topic is no longer consumed, because it was deleted or no longer matches.
     Lost(String),
-    /// It cannot be subscribed, which is tried again.
+    /// Subscribing to the topic failed and will be retried.
     Failed(String, Error),
 }
 
-/// Is told of topics that are gained and lost; called while messages are received, so it should be quick.
+/// A callback for [`TopicEvent`]s. It runs inside receive calls, so it should return quickly.
 pub type TopicListener = Arc<dyn Fn(&TopicEvent) + Send + Sync>;
 
-/// How topics of patterns are consumed.
+/// Options for a [`PatternConsumer`].
 #[derive(Clone, Default)]
 pub struct PatternOptions {
-    /// How each is subscribed. Whatever is said there, no topic comes into being, and the initial position is that of
-    /// topics that are there at first: one that comes later is consumed from its first message on.
+    /// The options for each topic. `create_topic` is ignored: topics are never auto-created.
+    /// `initial_position` applies only to the topics that exist at the start; later topics are consumed from
+    /// their first message.
     pub consumer: ConsumerOptions,
-    /// How they are discovered.
+    /// The topic discovery options.
     pub discovery: DiscoveryOptions,
-    /// Who is told of them. Default: nobody.
+    /// The callback for topic events. Default: none.
     pub listener: Option<TopicListener>,
 }
 
@@ -62,36 +64,38 @@ impl fmt::Debug for PatternOptions {
     }
 }
 
-/// A consumer of all topics that match patterns, under one subscription. It may have no topic at a time.
+/// A consumer of all topics that match its patterns, under one subscription. It stays open even while no
+/// topic matches.
 pub struct PatternConsumer {
     consumer: Consumer,
     steps: mpsc::Receiver<Step>,
-    /// Tells the task of topics that have ended by themselves.
+    /// Notifies the background task of topics that ended with a permanent error.
     ended: mpsc::UnboundedSender<String>,
     listener: Option<TopicListener>,
 }
 
-/// What the task has done or found.
+/// An update from the background task to the consumer.
 enum Step {
     Subscribed(String, Started),
     Lost(String),
     Failed(String, Error),
 }
 
-/// How many steps may wait to be taken in; the task waits meanwhile.
+/// Capacity of the update channel. The task waits while it is full.
 const WAITING_STEPS: usize = 64;
 
-/// The first pause before another try to subscribe to a topic; it doubles up to the last one.
+/// Initial backoff between attempts to subscribe to a topic. It doubles up to [`MAX_BACKOFF`].
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LAST_PAUSE: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Subscribes to all topics that match one of the patterns, now and later. Each is `tenant/namespace/REGEX`, of
-    /// which the whole name has to match; they may lie in several namespaces.
+    /// Subscribes to all current and future topics that match any of the patterns. Each pattern is
+    /// `tenant/namespace/REGEX` and must match the entire topic name. The patterns can be in different
+    /// namespaces.
     ///
     /// # Errors
-    /// When a pattern lies in no namespace, or the server refuses to list. A topic that cannot be subscribed is no
-    /// error: the listener is told.
+    /// Fails if a pattern does not start with a namespace or the server rejects a listing. A failure to
+    /// subscribe to a topic is reported to the listener instead.
     pub async fn subscribe_patterns(
         &self,
         patterns: &[String],
@@ -117,7 +121,7 @@ impl Client {
             following.tried(topic, started).into_iter().for_each(|step| all.take_in(step));
         }
         tokio::spawn(async move {
-            // The consumer lasts while there is no topic.
+            // Keep the consumer open while it has no topics.
             let _open = sender;
             let done = tell.clone();
             tokio::select! {
@@ -130,10 +134,10 @@ impl Client {
 }
 
 impl PatternConsumer {
-    /// Waits for the next message of any topic, for as long as it takes. Safe to drop and call again.
+    /// Waits for the next message from any topic, without a timeout. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Entry`]: an entry cannot be read; the next ones can.
+    /// Returns [`Error::Entry`] if an entry cannot be decoded. Later entries are unaffected.
     pub async fn receive(&mut self) -> Result<ReceivedMessage, Error> {
         loop {
             tokio::select! {
@@ -141,8 +145,8 @@ impl PatternConsumer {
                 Some(step) = self.steps.recv() => self.take_in(step),
                 received = self.consumer.receive() => match received {
                     Err(Error::TopicEnded { topic, source }) => {
-                        info!(%topic, error = %source, "a topic of a pattern has ended");
-                        // The task is gone only with the runtime.
+                        info!(%topic, error = %source, "stopped consuming a topic of the pattern");
+                        // This fails only if the runtime is shutting down.
                         drop(self.ended.send(topic.to_string()));
                         self.tell(&TopicEvent::Lost(topic.to_string()));
                     }
@@ -152,26 +156,27 @@ impl PatternConsumer {
         }
     }
 
-    /// Waits for the next message at most so long; `Ok(None)` if none has come.
+    /// Waits up to `wait` for the next message. Returns `Ok(None)` on timeout.
     ///
     /// # Errors
-    /// As [`PatternConsumer::receive`].
+    /// Same as [`PatternConsumer::receive`].
     pub async fn receive_within(&mut self, wait: Duration) -> Result<Option<ReceivedMessage>, Error> {
-        // Not in time is an answer here.
+        // A timeout is not an error here.
         timeout(wait, self.receive()).await.ok().transpose()
     }
 
-    /// The consumer of the topics there are now: to acknowledge, and to ask for messages again.
+    /// Returns the underlying consumer of the current topics. Use it to acknowledge messages and request
+    /// redelivery.
     pub fn consumer(&self) -> &Consumer {
         &self.consumer
     }
 
-    /// Closes it; the subscription stays, with what is not acknowledged.
+    /// Closes the consumer. The subscription and its unacknowledged messages remain on the server.
     ///
     /// # Errors
-    /// When a server does not answer in time. It is of no use in any case.
+    /// Fails if a server does not respond in time. The consumer is closed locally in any case.
     pub async fn close(self) -> Result<(), Error> {
-        // The task finds that nobody takes its steps.
+        // Closing the update channel stops the background task.
         drop(self.steps);
         self.consumer.close().await
     }
@@ -179,7 +184,7 @@ impl PatternConsumer {
     fn take_in(&mut self, step: Step) {
         match step {
             Step::Subscribed(topic, started) => {
-                // One that ended and came again may be there still.
+                // An earlier subscription to the same topic may still be attached.
                 self.consumer.detach(&topic);
                 self.consumer.attach(started);
                 self.tell(&TopicEvent::Gained(topic));
@@ -200,23 +205,23 @@ impl PatternConsumer {
     }
 }
 
-/// A topic that matches.
+/// The state of a matching topic.
 struct Followed {
-    /// How many patterns it matches.
+    /// The number of patterns that it matches.
     patterns: usize,
-    /// Where its subscription begins if it is new.
+    /// The initial position, if the subscription is new.
     position: InitialPosition,
-    /// How long the next try waits, if one fails.
+    /// The delay before the retry if the next attempt fails.
     pause: Duration,
 }
 
-/// All topics of a consumer's patterns, and what is being done about them.
+/// The background task's state: all matching topics and their subscription attempts.
 struct Following {
     starter: Starter,
     topics: BTreeMap<String, Followed>,
-    /// Those of them that cannot be subscribed, or have ended: when they are tried again.
+    /// The next retry time of each topic that failed to subscribe or has ended.
     missing: BTreeMap<String, Instant>,
-    /// Being subscribed; some may be gone meanwhile.
+    /// Topics with a subscribe in progress. Some may no longer match.
     under_way: BTreeSet<String>,
     starting: AtOnce<(String, Result<Started, Error>)>,
 }
@@ -232,7 +237,7 @@ impl Following {
         }
     }
 
-    /// One more pattern matches the topic.
+    /// Records that one more pattern matches the topic, and subscribes if it is the first.
     fn gained(&mut self, topic: String, position: InitialPosition) {
         match self.topics.entry(topic.clone()) {
             Entry::Occupied(known) => known.into_mut().patterns += 1,
@@ -243,7 +248,7 @@ impl Following {
         }
     }
 
-    /// One pattern less matches it. True if none does.
+    /// Records that a pattern no longer matches the topic. Returns true if no pattern does.
     fn lost(&mut self, topic: &str) -> bool {
         let Some(known) = self.topics.get_mut(topic) else { return false };
         known.patterns -= 1;
@@ -262,13 +267,13 @@ impl Following {
         }
     }
 
-    /// What came of subscribing to a topic. If it is gone meanwhile, it is closed again.
+    /// Handles the result of a subscribe. If the topic no longer matches, the subscription is closed.
     fn tried(&mut self, topic: String, started: Result<Started, Error>) -> Option<Step> {
         self.under_way.remove(&topic);
         let known = self.topics.get_mut(&topic)?;
         Some(match started {
             Ok(started) => {
-                // If it ends, its successor is a topic that comes later.
+                // If the topic ends and is recreated, consume the new one from its first message.
                 (known.position, known.pause) = (InitialPosition::Earliest, FIRST_PAUSE);
                 Step::Subscribed(topic, started)
             }
@@ -280,7 +285,7 @@ impl Following {
         })
     }
 
-    /// Subscribes to what comes, and tells of what goes, until nobody takes that.
+    /// Subscribes to new topics and reports lost ones until the consumer is dropped.
     async fn run(
         mut self,
         discoveries: Vec<Discovery>,
@@ -319,7 +324,7 @@ impl Following {
         }
     }
 
-    /// Starts what is due.
+    /// Retries the topics whose backoff has elapsed.
     fn try_again(&mut self) {
         let now = Instant::now();
         let due: Vec<String> =
@@ -331,7 +336,7 @@ impl Following {
     }
 }
 
-/// Hands on what a discovery finds, until nobody takes it.
+/// Forwards a discovery's changes until the receiver is dropped.
 async fn discover(mut discovery: Discovery, changes: mpsc::Sender<TopicChange>) {
     loop {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! A server that does what a test tells it, byte by byte.
+//! A mock Pulsar server that tests script frame by frame.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,21 +14,21 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::frame::{encode, encode_with_payload};
 use weir_wire::pulsar::{Command, Decoder, Frame};
 
-/// Far longer than anything takes that works.
+/// Timeout for every wait. It is far longer than any working step takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Waits, not for ever.
+/// Awaits a future and panics if it times out.
 pub(crate) async fn soon<F: Future>(what: F) -> F::Output {
-    timeout(PATIENCE, what).await.expect("must happen soon")
+    timeout(PATIENCE, what).await.expect("timed out")
 }
 
 /// The server's end of a connection.
 pub(crate) struct Peer<S> {
     stream: S,
     buffer: BytesMut,
-    /// What lookups answer.
+    /// The broker URL returned by lookups.
     url: String,
-    /// How many partitions topics have.
+    /// The partition count returned for every topic.
     pub(crate) partitions: u32,
 }
 
@@ -37,7 +37,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         Self { stream, buffer: BytesMut::new(), url: String::new(), partitions: 0 }
     }
 
-    /// The next frame; `None` when the client has closed the connection.
+    /// Returns the next frame, or `None` if the client has closed the connection.
     pub(crate) async fn next(&mut self) -> Option<Frame> {
         loop {
             if let Some(frame) = Decoder::default().decode(&mut self.buffer).unwrap() {
@@ -49,18 +49,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
     }
 
-    /// The next command that is not one about partitions, lookup or liveness: those are answered.
+    /// Returns the next command. Partition metadata requests, lookups and pings are answered automatically
+    /// and skipped.
     pub(crate) async fn command(&mut self) -> Command {
         match self.request().await {
             (command, None) => command,
-            (command, Some(_)) => panic!("{} with a payload", command.name()),
+            (command, Some(_)) => panic!("{} has an unexpected payload", command.name()),
         }
     }
 
-    /// Likewise, with its payload.
+    /// Like [`command`](Self::command), but also returns the payload.
     pub(crate) async fn request(&mut self) -> (Command, Option<Bytes>) {
         loop {
-            match self.next().await.expect("the client is there") {
+            match self.next().await.expect("the client should still be connected") {
                 Frame::Simple(Command::PartitionedTopicMetadata(asked)) => {
                     self.send(CommandPartitionedTopicMetadataResponse {
                         partitions: Some(self.partitions),
@@ -103,7 +104,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         soon(self.stream.write_all(bytes)).await.unwrap();
     }
 
-    /// Takes CONNECT and answers it, as that server.
+    /// Expects CONNECT and responds with the given server version and feature flags.
     pub(crate) async fn shake_hands(&mut self, server_version: &str, flags: FeatureFlags) {
         let Some(Frame::Simple(Command::Connect(_))) = self.next().await else { panic!("expected CONNECT") };
         self.send(CommandConnected {
@@ -116,7 +117,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 }
 
-/// A server on a port of its own.
+/// A mock server on an ephemeral port.
 pub(crate) struct Server {
     listener: TcpListener,
     pub(crate) url: String,
@@ -129,17 +130,17 @@ impl Server {
         Self { listener, url }
     }
 
-    /// The next connection, past its handshake.
+    /// Accepts a connection and completes the handshake.
     pub(crate) async fn accept(&self) -> Peer<TcpStream> {
         self.accept_with(FeatureFlags::default()).await
     }
 
-    /// Likewise, having said what it can do, as weir.
+    /// Accepts a connection as a weir server with the given feature flags.
     pub(crate) async fn accept_with(&self, flags: FeatureFlags) -> Peer<TcpStream> {
         self.accept_as("Pulsar Server (weir 0.1.0)", flags).await
     }
 
-    /// Likewise, as another server.
+    /// Accepts a connection as a server with the given version and feature flags.
     pub(crate) async fn accept_as(&self, server_version: &str, flags: FeatureFlags) -> Peer<TcpStream> {
         let (stream, _) = soon(self.listener.accept()).await.unwrap();
         let mut peer = Peer { url: self.url.clone(), ..Peer::new(stream) };

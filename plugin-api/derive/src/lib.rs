@@ -1,7 +1,7 @@
-//! `#[derive(Config)]`: reads a configuration and says, as a JSON Schema, what it may be.
+//! `#[derive(Config)]`: generates a configuration parser and its JSON Schema.
 //!
-//! What it means is documented at the trait `weir_plugin_api::Config`. The schema is put together by the
-//! compiler out of constants: a generator at run time would double what a component takes to compile.
+//! The trait `weir_plugin_api::Config` documents the derive. The schema is assembled from constants at
+//! compile time, because a run-time generator would double a component's compile time.
 
 mod model;
 mod schema;
@@ -12,9 +12,11 @@ use syn::{DeriveInput, parse_macro_input};
 
 use model::{Field, Model, Shape};
 
-/// Implements `Config` for a struct with named fields. `#[config(default)]` and
-/// `#[config(default = 10)]` give a field a default. For an enum without values it makes a type for a
-/// field: its variants are spelled in kebab case.
+/// Implements `Config` for a struct with named fields. `#[config(default)]` and `#[config(default = 10)]`
+/// give a field a default.
+///
+/// On an enum with only unit variants, it makes the enum usable as a field type. The variants are written in
+/// kebab case.
 #[proc_macro_derive(Config, attributes(config))]
 pub fn derive_config(input: TokenStream) -> TokenStream {
     let input = parse_macro_input!(input as DeriveInput);
@@ -28,8 +30,8 @@ fn expand(model: &Model) -> proc_macro2::TokenStream {
     let name = &model.name;
     let name_text = name.to_string();
     let schema = schema::of(model);
-    // serde makes the impl for a copy of the type (`remote`), so that the author needs no second derive
-    // and no dependency on serde.
+    // serde derives the impl on a copy of the type (`remote`), so the author needs neither a second derive
+    // nor a dependency on serde.
     let (copy, config) = match &model.shape {
         Shape::Struct(fields) => {
             let members = fields.iter().map(member);

@@ -1,4 +1,5 @@
-//! What exists: made, listed, changed, deleted, and there again after a restart.
+//! Catalogue tests: creating, listing, updating and deleting tenants, namespaces and topics, and their
+//! persistence across a restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ fn listed(rig: &Rig) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_made_is_listed_at_once_and_after_a_restart() {
+async fn created_topics_are_listed_immediately_and_after_restart() {
     let rig = Rig::new().await;
     let broker = &rig.broker;
     broker.create_tenant("acme").await.unwrap();
@@ -51,8 +52,8 @@ async fn what_is_made_is_listed_at_once_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_that_many_wait_for_are_made_together() {
-    /// More than there are threads that may wait.
+async fn concurrent_auto_creations_are_batched() {
+    /// Exceeds the size of the blocking thread pool.
     const MANY: usize = 600;
 
     let rig = Rig::new().await;
@@ -78,16 +79,16 @@ async fn topics_that_many_wait_for_are_made_together() {
     }
     gone.abort();
     assert!(gone.await.unwrap_err().is_cancelled());
-    // Others go on: there is a thread for them.
+    // The waiting requests do not exhaust the blocking thread pool.
     timeout(PATIENCE, tokio::task::spawn_blocking(|| ())).await.unwrap().unwrap();
     end.send(()).unwrap();
-    assert_eq!(waiting.join_next().await.unwrap().unwrap(), MANY, "who is first finds all of them");
+    assert_eq!(waiting.join_next().await.unwrap().unwrap(), MANY, "the first request to complete must see all topics");
     waiting.join_all().await;
     changing.await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_refusal_has_its_own_error() {
+async fn invalid_requests_return_specific_errors() {
     let rig = Rig::new().await;
     let broker = &rig.broker;
     broker.create_topic(&name("t"), None, BTreeMap::new()).await.unwrap();
@@ -103,14 +104,14 @@ async fn each_refusal_has_its_own_error() {
     assert!(matches!(missing, BrokerError::TopicNotFound(_)));
     assert!(matches!(broker.partitions(&name("missing"), false), Err(BrokerError::TopicNotFound(_))));
     assert_eq!(broker.partitions(&name("missing"), true).unwrap(), None);
-    assert!(broker.info(&name("missing")).is_none(), "asking does not make it");
+    assert!(broker.info(&name("missing")).is_none(), "a lookup must not create the topic");
     let in_use = broker.delete_namespace(&NamespaceName::new("public/default").unwrap()).await;
     assert!(matches!(in_use, Err(BrokerError::InUse(_))));
     assert!(matches!(broker.delete_tenant("public").await, Err(BrokerError::InUse(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_topic_is_gone_with_entries_and_cursors() {
+async fn deleting_a_topic_removes_its_entries_and_cursors() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, [single("old")]).await;
@@ -130,7 +131,7 @@ async fn a_deleted_topic_is_gone_with_entries_and_cursors() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_has_its_name_for_itself() {
+async fn producer_names_are_unique_per_topic() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let producer = topic.add_producer(Some("p".to_owned()), BTreeMap::new()).unwrap();
@@ -150,7 +151,7 @@ async fn a_producer_has_its_name_for_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unsubscribed_cursor_is_gone() {
+async fn unsubscribe_deletes_the_cursor() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, [single("a")]).await;
@@ -162,7 +163,7 @@ async fn an_unsubscribed_cursor_is_gone() {
     let refused = topic.subscribe(not_made).await.err().unwrap();
     assert!(matches!(refused, BrokerError::SubscriptionNotFound(_)));
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
-    assert_eq!(client.read(1).await, ["a"], "a new one begins anew");
+    assert_eq!(client.read(1).await, ["a"], "a new subscription must start from the beginning");
 }
 
 #[tokio::test(flavor = "multi_thread")]

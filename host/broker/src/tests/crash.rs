@@ -1,7 +1,8 @@
-//! The process ends, as by `kill -9`, between any two writes of what is set aside: what was where stays there, or
-//! has come to where it was to go; no message is in two places, and none is gone.
+//! Crash tests for the quarantine. The process is killed, as by `kill -9`, between any two writes. Each
+//! message must then be in either its old or its new state: never in both, and never lost.
 //!
-//! Run as a child of itself: the child does one thing and ends at one place in it, the parent opens its folder.
+//! The test runs itself as a child process. The child performs one operation and aborts at one fault point;
+//! the parent then opens its data directory.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use super::rig::*;
 use crate::subscription::{Step, Steps};
 use crate::*;
 
-/// Says to a child what it is to do, where it ends, and in which folder.
+/// Environment variable that passes the case number and the data directory to the child process.
 const CHILD: &str = "WEIR_BROKER_CRASH";
-const NAME: &str = "tests::crash::no_end_of_the_process_loses_or_doubles_what_is_set_aside";
+const NAME: &str = "tests::crash::crash_never_loses_or_duplicates_quarantined_messages";
 const TRIES: u32 = 2;
 
-/// What is done when the process ends.
+/// The operation in progress when the process aborts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doing {
     SettingAside,
@@ -28,7 +29,8 @@ enum Doing {
 }
 use Doing::{Dropping, Releasing, Seeking, SettingAside};
 
-/// Each place, and where the two messages that break the filter are then: set aside, or open.
+/// Operation, fault point, and the expected quarantine and backlog sizes after the crash. Two messages make
+/// the filter fail.
 const CASES: [(Doing, Step, u64, u64); 8] = [
     (SettingAside, Step::RowsUnwritten, 0, 2),
     (SettingAside, Step::RowsWritten, 2, 0),
@@ -36,18 +38,18 @@ const CASES: [(Doing, Step, u64, u64); 8] = [
     (Releasing, Step::RowsWritten, 0, 2),
     (Dropping, Step::RowsUnwritten, 2, 0),
     (Dropping, Step::RowsWritten, 0, 0),
-    // To the first entry, with the one that was acknowledged.
+    // The seek goes to the first entry, so the backlog includes the acknowledged message.
     (Seeking, Step::SeekWritten, 0, 3),
     (Seeking, Step::RowsUnwritten, 0, 3),
 ];
 
 #[test]
-fn no_end_of_the_process_loses_or_doubles_what_is_set_aside() {
+fn crash_never_loses_or_duplicates_quarantined_messages() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
     if let Ok(told) = std::env::var(CHILD) {
         let (case, folder) = told.split_once(' ').unwrap();
         runtime.block_on(child(CASES[case.parse::<usize>().unwrap()], folder));
-        panic!("it did not come to where it was to end");
+        panic!("the child did not reach its fault point");
     }
     for (n, case) in CASES.into_iter().enumerate() {
         let folder = Folder::new();
@@ -57,19 +59,19 @@ fn no_end_of_the_process_loses_or_doubles_what_is_set_aside() {
             .env(CHILD, told)
             .output()
             .unwrap();
-        assert_eq!(child.status.code(), None, "{case:?}: it ended by itself: {child:?}");
+        assert_eq!(child.status.code(), None, "{case:?}: the child exited instead of aborting: {child:?}");
         runtime.block_on(check(case, folder));
     }
 }
 
-/// Ends within one of these.
+/// Runs the operation in the child process, which aborts at the fault point.
 async fn child((doing, at, _, _): (Doing, Step, u64, u64), folder: &str) {
     let armed = Arc::new(AtomicBool::new(doing == SettingAside));
     let steps = {
         let armed = Arc::clone(&armed);
         Steps::new(move |step| {
             if step == at && armed.load(Ordering::SeqCst) {
-                // Nothing is written, told or put in order after this.
+                // No write, notification or cleanup happens after this.
                 std::process::abort();
             }
         })
@@ -83,7 +85,7 @@ async fn child((doing, at, _, _): (Doing, Step, u64, u64), folder: &str) {
     assert_eq!(client.read(1).await, ["a"]);
     publish(&topic, [batch(&["bad0", "bad1"])]).await;
     until(&topic, |stats| stats.filter.quarantined_now == 2 && stats.msg_backlog == 0).await;
-    // Written, and that is known: else the write that is armed for would be this one.
+    // Wait until the quarantine write is confirmed. Otherwise it would trigger the fault point.
     until_rows_are_written(&topic).await;
     assert_eq!(topic.quarantined("s", None, usize::MAX).await.unwrap().len(), 2);
     armed.store(true, Ordering::SeqCst);
@@ -102,7 +104,7 @@ async fn check(case: (Doing, Step, u64, u64), folder: Folder) {
     let topic = rig.topic("t").await;
     let stats = until(&topic, |_| true).await;
     assert_eq!((stats.filter.quarantined_now, stats.msg_backlog), (aside, open), "{case:?}");
-    // It goes on from there: in the end each is in one place, once.
+    // Recovery continues from this state, and each message is delivered exactly once.
     rig.bind("t", OnFailure::Deliver).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let deliveries = match (doing, open) {

@@ -1,4 +1,4 @@
-//! What a producer sends again is stored once, whatever came between.
+//! Deduplication tests: a resent message is stored once, even across reconnects and restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ async fn admit(topic: &Arc<Topic>, name: &str) -> Producer {
     let options = ProducerOptions { name: Some(name.to_owned()), ..ProducerOptions::default() };
     match topic.admit(options).await.unwrap() {
         Admitted::Now(producer) => producer,
-        Admitted::Later(_) => panic!("it waits"),
+        Admitted::Later(_) => panic!("the producer was not admitted immediately"),
     }
 }
 
-/// Sends these, and gives back which were stored.
+/// Publishes `texts` and returns, for each, whether it was stored.
 async fn send(producer: &Producer, texts: &[&str]) -> Vec<bool> {
     let sent: Vec<_> = texts.iter().map(|text| producer.publish(single(text), 1)).collect();
     let mut stored = Vec::new();
@@ -38,7 +38,7 @@ async fn stored(rig: &Rig) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_sent_again_is_stored_once_also_after_a_crash() {
+async fn resent_messages_are_stored_once_across_a_crash() {
     let rig = Rig::new().await;
     say(&rig, Some(true)).await;
     let topic = rig.topic("t").await;
@@ -63,7 +63,7 @@ async fn what_is_sent_again_is_stored_once_also_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_in_parts_counts_when_its_last_part_is_there() {
+async fn chunked_message_counts_only_after_its_last_chunk() {
     let rig = Rig::new().await;
     say(&rig, Some(true)).await;
     let topic = rig.topic("t").await;
@@ -78,7 +78,7 @@ async fn a_message_in_parts_counts_when_its_last_part_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_begins_and_ends_when_somebody_says_so() {
+async fn policy_enables_and_disables_deduplication() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let producer = admit(&topic, "a").await;
@@ -92,17 +92,17 @@ async fn it_begins_and_ends_when_somebody_says_so() {
     assert!(rig.broker.topic_rule(&name("t")).deduplication);
     assert_eq!(topic.stats().await.unwrap().deduplication_status, "Enabled");
     drop(producer);
-    assert_eq!(admit(&topic, "a").await.last_sequence_id(), None, "it began anew");
+    assert_eq!(admit(&topic, "a").await.last_sequence_id(), None, "sequence ids must be reset");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_known_is_written_before_its_ledger_goes() {
+async fn sequence_ids_are_persisted_before_their_ledger_is_deleted() {
     let rig = Rig::new().await;
     say(&rig, Some(true)).await;
     let topic = rig.topic("t").await;
     let producer = admit(&topic, "a").await;
     send(&producer, &["a:1", "a:2"]).await;
-    // Nobody needs the entries: closed, they go.
+    // No subscription needs the entries, so the ledger is deleted once it is closed.
     let closed = topic.core().log.roll(topic.core().id, weir_store::Roll::Now).unwrap();
     assert!(closed);
     let now = retention::now();
@@ -117,7 +117,7 @@ async fn what_is_known_is_written_before_its_ledger_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_may_begin_and_end_while_somebody_sends() {
+async fn deduplication_can_be_toggled_while_publishing() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let switch = async {
@@ -127,13 +127,13 @@ async fn it_may_begin_and_end_while_somebody_sends() {
     };
     let send_parts = async {
         for n in 0..500 {
-            // It comes back while what it sent is under way, and waits for that.
+            // The producer reconnects while its last message is in flight, and must wait for it.
             let producer = admit(&topic, "a").await;
             drop(producer.publish(single(&format!("a:{n}…")), 1));
         }
     };
     let both = async { tokio::join!(switch, send_parts) };
-    tokio::time::timeout(Duration::from_secs(120), both).await.expect("nobody waits for ever");
+    tokio::time::timeout(Duration::from_secs(120), both).await.expect("publishing and toggling should not deadlock");
     say(&rig, Some(true)).await;
     let producer = admit(&topic, "a").await;
     assert_eq!(send(&producer, &["a:1000", "a:1000"]).await, [true, false]);

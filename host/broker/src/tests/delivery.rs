@@ -1,4 +1,4 @@
-//! Without a filter: order, permits, acknowledging, coming again.
+//! Delivery tests without a filter: ordering, permits, acknowledgement and redelivery.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn singles(texts: &[String]) -> Vec<bytes::Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_come_in_order_and_byte_for_byte_over_a_restart() {
+async fn entries_are_delivered_in_order_and_unchanged_across_restart() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let sent = numbered(0..600);
@@ -35,7 +35,7 @@ async fn entries_come_in_order_and_byte_for_byte_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_entries_beyond_a_hole_stay_acknowledged_over_a_restart() {
+async fn acks_beyond_a_hole_survive_restart() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..10))).await;
@@ -59,7 +59,7 @@ async fn acknowledged_entries_beyond_a_hole_stay_acknowledged_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn latest_begins_behind_what_is_there() {
+async fn latest_starts_after_existing_entries() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, singles(&numbered(0..5))).await;
@@ -70,7 +70,7 @@ async fn latest_begins_behind_what_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_begins_where_it_says_and_leaves_no_cursor() {
+async fn reader_starts_at_its_position_and_leaves_no_cursor() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..5))).await;
@@ -86,7 +86,7 @@ async fn a_reader_begins_where_it_says_and_leaves_no_cursor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_a_seek_has_closed_comes_back_to_where_it_was_set() {
+async fn reader_closed_by_seek_resumes_at_the_seek_position() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let entries = (0..5).map(|i| encode(b'S', 100 + i, &[format!("m{i}")]));
@@ -100,12 +100,13 @@ async fn a_reader_that_a_seek_has_closed_comes_back_to_where_it_was_set() {
         client.consumer.seek(to).await.unwrap();
         assert!(client.deliveries.next().await.is_none());
         assert!(client.consumer.is_closed() && other.consumer.is_closed());
-        // Another one goes for good; the one that asked comes again, and lets go of the closed one then.
+        // One reader leaves permanently. The reader that sought reconnects and only then drops its closed
+        // consumer.
         drop(other);
         let mut again = Client::with(&topic, reader(SubscriptionType::Shared), 100).await;
         drop(client);
         assert_eq!(texts(&again.next().await.entry), [first], "{to:?}");
-        // By a durable consumer it would end as soon as the reader is gone.
+        // A durable consumer is rejected: the subscription would end as soon as the reader left.
         let refused = topic.subscribe(options(SubscriptionType::Shared)).await;
         assert!(matches!(refused, Err(BrokerError::NotAllowed(_))));
         drop(again);
@@ -114,14 +115,14 @@ async fn a_reader_that_a_seek_has_closed_comes_back_to_where_it_was_set() {
 }
 
 #[test]
-fn a_reader_that_goes_while_it_subscribes_leaves_nothing() {
-    // One after the other on the blocking thread: what was begun there is done before what is begun later.
+fn cancelled_reader_subscribe_leaves_no_subscription() {
+    // With one blocking thread, blocking tasks complete in the order in which they were spawned.
     let runtime = tokio::runtime::Builder::new_multi_thread().max_blocking_threads(1).enable_time().build();
     runtime.unwrap().block_on(async {
         let rig = Rig::new().await;
         let topic = rig.topic("t").await;
         let reader = ConsumerOptions { durable: false, ..options(SubscriptionType::Exclusive) };
-        // Held up, so that it cannot be done before somebody looks.
+        // Occupy the blocking thread so that the subscribe cannot complete on its first poll.
         let (go_on, held_up) = std::sync::mpsc::channel::<()>();
         let holding = tokio::task::spawn_blocking(move || held_up.recv());
         let mut subscribing = Box::pin(topic.subscribe(reader));
@@ -136,12 +137,12 @@ fn a_reader_that_goes_while_it_subscribes_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_begins_at_a_time() {
+async fn reader_starts_at_a_publish_time() {
     let numbered =
         |range: std::ops::Range<u64>| range.map(|i| encode(b'S', 100 + 10 * i, &[format!("m{i}")]));
     let rig = Rig::new().await;
     publish(&rig.topic("t").await, numbered(0..5)).await;
-    // A start begins a new ledger.
+    // A restart opens a new ledger.
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     publish(&topic, numbered(5..12)).await;
@@ -163,7 +164,7 @@ async fn a_reader_begins_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_sent_stays_counted_when_its_subscription_goes() {
+async fn topic_out_counters_outlive_their_subscriptions() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, singles(&numbered(0..3))).await;
@@ -189,7 +190,7 @@ async fn what_was_sent_stays_counted_when_its_subscription_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn beyond_the_last_entry_is_behind_it() {
+async fn position_beyond_the_last_entry_starts_at_the_end() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let last = publish(&topic, singles(&numbered(0..3))).await[2];
@@ -212,7 +213,7 @@ async fn beyond_the_last_entry_is_behind_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_exclusive_subscription_takes_one_consumer_and_one_type() {
+async fn exclusive_allows_one_consumer_and_types_cannot_mix() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
@@ -229,7 +230,7 @@ async fn an_exclusive_subscription_takes_one_consumer_and_one_type() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn permits_count_messages_and_a_batch_is_not_split() {
+async fn permits_count_messages_and_batches_are_not_split() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, (0..5).map(|_| batch(&["a", "b", "c", "d"]))).await;
@@ -237,7 +238,7 @@ async fn permits_count_messages_and_a_batch_is_not_split() {
     assert_eq!(client.read(2).await.len(), 8);
     let stats = until(&topic, |stats| stats.msg_backlog == 12).await;
     assert_eq!(stats.consumers[0].available_permits, -3);
-    // Brings it to 0 only: the next one comes with the permit after.
+    // The first flow only raises the permits to 0; the next batch needs one more.
     client.consumer.flow(3);
     client.consumer.flow(1);
     assert_eq!(client.read(1).await.len(), 4);
@@ -246,7 +247,7 @@ async fn permits_count_messages_and_a_batch_is_not_split() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shared_consumers_are_served_in_turn() {
+async fn shared_consumers_are_served_round_robin() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let mut one = Client::new(&topic, SubscriptionType::Shared, 100).await;
@@ -259,7 +260,7 @@ async fn shared_consumers_are_served_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_consumer_leaves_behind_goes_to_the_next() {
+async fn unacked_messages_of_a_closed_consumer_go_to_the_next() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, singles(&numbered(0..4))).await;
@@ -274,7 +275,7 @@ async fn what_a_consumer_leaves_behind_goes_to_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn asking_again_counts_and_keeps_an_exclusive_order() {
+async fn exclusive_redelivery_is_counted_and_ordered() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, singles(&numbered(0..300))).await;
@@ -290,7 +291,7 @@ async fn asking_again_counts_and_keeps_an_exclusive_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shared_consumer_gets_back_what_it_names() {
+async fn shared_redelivery_resends_only_the_requested_entries() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..5))).await;
@@ -305,7 +306,7 @@ async fn a_shared_consumer_gets_back_what_it_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_covers_what_lies_before() {
+async fn cumulative_ack_covers_earlier_entries() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..5))).await;
@@ -321,7 +322,7 @@ async fn a_cumulative_acknowledgement_covers_what_lies_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_acknowledged_in_part_comes_again_without_that_part() {
+async fn partly_acked_batch_is_redelivered_without_acked_messages() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, [batch(&["a", "b", "c", "d"])]).await;
@@ -330,7 +331,7 @@ async fn a_batch_acknowledged_in_part_comes_again_without_that_part() {
     client.ack(positions[0], Some(vec![1, 3])).await;
     until(&topic, |stats| stats.msg_backlog == 2 && stats.unacked_messages == 2).await;
     client.consumer.redeliver(None);
-    // Where they stood, so that it knows which ones are meant, and the client may have them from before.
+    // The messages keep their batch indexes, so the client can match them to copies it may already have.
     let rest = (vec!["b".to_owned(), "d".to_owned()], vec![1, 3]);
     let again = client.next().await;
     assert_eq!((shown(&again), again.messages), (rest.clone(), 2));
@@ -341,7 +342,7 @@ async fn a_batch_acknowledged_in_part_comes_again_without_that_part() {
     assert_eq!((shown(&again), again.entry), (rest.clone(), batch(&["a", "b", "c", "d"])));
     drop((other, topic));
 
-    // And over a restart.
+    // The same holds after a restart.
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
@@ -353,14 +354,14 @@ async fn a_batch_acknowledged_in_part_comes_again_without_that_part() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_waits_to_be_sent_again_loses_what_is_acknowledged_meanwhile() {
+async fn queued_redelivery_omits_messages_acked_meanwhile() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, [batch(&["a", "b"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     client.next().await;
     client.consumer.redeliver(None);
-    // It stands in the queue of its consumer, which has not taken it.
+    // The batch is in the consumer's queue and has not been read yet.
     until(&topic, |stats| stats.unacked_messages == 2).await;
     client.ack(positions[0], Some(vec![1])).await;
     let again = client.next().await;
@@ -370,7 +371,7 @@ async fn a_batch_that_waits_to_be_sent_again_loses_what_is_acknowledged_meanwhil
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acknowledgement_kept_over_a_restart_is_taken() {
+async fn ack_for_a_delivery_before_restart_is_accepted() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..3))).await;
@@ -390,7 +391,7 @@ async fn an_acknowledgement_kept_over_a_restart_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn seeking_closes_consumers_and_moves_the_cursor() {
+async fn seek_closes_consumers_and_moves_the_cursor() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let entries = (0..5).map(|i| encode(b'S', 100 + i, &[format!("m{i}")]));
@@ -418,14 +419,15 @@ async fn seeking_closes_consumers_and_moves_the_cursor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acknowledgement_that_comes_after_a_seek_is_not_taken() {
+async fn stale_ack_after_a_seek_is_rejected() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, [single("a"), single("b")]).await;
     let mut before = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let (a, b) = (before.next().await.position, before.next().await.position);
     before.consumer.seek(SeekTo::Earliest).await.unwrap();
-    // On its way when the cursor moved: what the client asked for by its seek would be lost.
+    // These acks were in flight when the cursor moved. Applying them would skip messages that the seek asked
+    // for.
     let ack = |position| [Ack { position, unacked: None, batch_size: None }];
     for (kind, ack) in [(AckKind::Individual, ack(a)), (AckKind::Cumulative, ack(b))] {
         let refused = before.consumer.acknowledge(kind, &ack).await;
@@ -436,7 +438,7 @@ async fn an_acknowledgement_that_comes_after_a_seek_is_not_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rates_are_of_what_went_out_went_out_again_and_was_acknowledged() {
+async fn stats_report_delivery_redelivery_and_ack_rates() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
@@ -459,7 +461,7 @@ async fn rates_are_of_what_went_out_went_out_again_and_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn draining_takes_nothing_more_and_tells_everybody() {
+async fn drain_rejects_publishes_and_closes_all_clients() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let producer = topic.add_producer(None, Default::default()).unwrap();
@@ -472,9 +474,10 @@ async fn draining_takes_nothing_more_and_tells_everybody() {
     assert!(client.deliveries.next().await.is_none());
 }
 
-/// A client acknowledges what it had itself: what another one was sent before leaves no doubt.
+/// A client acknowledges only what it received itself, so an earlier delivery to another consumer does not
+/// make its acknowledgement ambiguous.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_consumer_had_does_not_come_twice_to_the_next() {
+async fn next_consumer_receives_no_duplicates_of_a_partial_batch() {
     let (_rig, topic) = filtered(weir_filter::OnFailure::Withhold).await;
     for (kind, later) in [(SubscriptionType::Exclusive, "sick1"), (SubscriptionType::Shared, "sick2")] {
         let named = |name: &str| ConsumerOptions { consumer_name: name.to_owned(), ..options(kind) };
@@ -490,7 +493,7 @@ async fn what_one_consumer_had_does_not_come_twice_to_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acknowledgement_up_to_the_last_ledger_there_can_be_takes_nothing_that_comes_later() {
+async fn cumulative_ack_at_the_maximum_ledger_id_skips_no_later_entries() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
@@ -501,7 +504,7 @@ async fn an_acknowledgement_up_to_the_last_ledger_there_can_be_takes_nothing_tha
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn durable_and_non_durable_subscriptions_do_not_share_a_name() {
+async fn durable_and_non_durable_subscriptions_cannot_share_a_name() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     topic.create_subscription("s", Start::Earliest).await.unwrap();

@@ -1,4 +1,4 @@
-//! Messages that wait too long.
+//! Message expiry (TTL) tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ fn at(time: u64, text: &str) -> bytes::Bytes {
 
 async fn look_after(topic: &Arc<Topic>, now: u64) {
     let topic = Arc::clone(topic);
-    // Nothing is deleted: no ledger is closed.
+    // No ledger is closed, so nothing is deleted.
     let look = move || topic.look_after(Retention::default(), now, &|| true);
     tokio::task::spawn_blocking(look).await.unwrap().unwrap();
 }
@@ -25,29 +25,29 @@ async fn say(rig: &Rig, of: PolicyOf, seconds: Option<u32>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_are_acknowledged_whoever_has_them() {
+async fn expired_messages_are_acked_whether_delivered_or_not() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
-    // Minutes apart, as nothing expires before its ledger is old enough.
+    // Publish times are minutes apart, because nothing expires until its ledger is old enough too.
     let start = now();
     topic.create_subscription("idle", Start::Earliest).await.unwrap();
     let mut client = Client::new(&topic, SubscriptionType::Shared, 2).await;
     publish(&topic, ["a", "b", "c", "d"].iter().zip(0..).map(|(text, n)| at(start + n * 600_000, text)))
         .await;
-    // Two are out, two are not read.
+    // Two messages are delivered and two are unread.
     for text in ["a", "b"] {
         assert_eq!(texts(&client.next().await.entry), [text]);
     }
 
     let of = PolicyOf::Topic(topic.name().clone());
     look_after(&topic, start + 10_000_000).await;
-    assert_eq!(backlogs(&topic).await, [4, 4], "nobody has said how long");
+    assert_eq!(backlogs(&topic).await, [4, 4], "nothing may expire without a TTL");
     say(&rig, of.clone(), Some(60)).await;
     look_after(&topic, start + 960_000).await;
     assert_eq!(backlogs(&topic).await, [2, 2]);
     look_after(&topic, start + 1_560_000).await;
     assert_eq!(backlogs(&topic).await, [1, 1]);
-    // What has not expired is delivered still.
+    // The message that has not expired is still delivered.
     client.consumer.flow(10);
     assert_eq!(client.read(1).await, ["d"]);
     let stats = topic.stats().await.unwrap();
@@ -62,18 +62,18 @@ async fn they_are_acknowledged_whoever_has_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_object_store_is_asked_for_it() {
+async fn expiry_does_not_read_from_the_object_store() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     for name in ["idle", "s"] {
         topic.create_subscription(name, Start::Earliest).await.unwrap();
     }
-    // A producer whose clock is ahead.
+    // The producer's clock is ahead.
     let positions = publish(&topic, ["a", "b", "c"].map(|text| at(now() + 50_000_000, text))).await;
     let (core, offload) = (Arc::clone(topic.core()), &topic.core().engine.offloads.store);
     assert!(core.log.roll(core.id, Roll::Now).unwrap());
     publish(&topic, [at(now() + 50_000_000, "d")]).await;
-    // One that has read a part of what is in the object store alone.
+    // This subscription has read part of the ledger that will exist only in the object store.
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1).await;
     assert_eq!(client.read(1).await, ["a"]);
     let ledger = positions[0].ledger;
@@ -84,16 +84,16 @@ async fn no_object_store_is_asked_for_it() {
     say(&rig, PolicyOf::Topic(topic.name().clone()), Some(60)).await;
     assert_eq!(backlogs(&topic).await, [4, 3]);
     look_after(&topic, now() + 10_000_000).await;
-    assert_eq!(backlogs(&topic).await, [1, 1], "the open ledger's is too young, as its producer says");
+    assert_eq!(backlogs(&topic).await, [1, 1], "the open ledger's message is too recent by its publish time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_are_skipped_and_expire_when_somebody_says_so() {
+async fn messages_can_be_skipped_and_expired_on_request() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     topic.create_subscription("idle", Start::Earliest).await.unwrap();
     let mut client = Client::new(&topic, SubscriptionType::Shared, 3).await;
-    // An hour old, but for the last one.
+    // All but the last message are an hour old.
     let hour = 3_600_000;
     let times = [now() - hour, now() - hour, now() - hour, now() + hour];
     publish(&topic, ["a", "b", "c", "d"].iter().zip(times).map(|(text, time)| at(time, text))).await;
@@ -101,14 +101,14 @@ async fn they_are_skipped_and_expire_when_somebody_says_so() {
     for _ in 0..3 {
         read.push(client.next().await);
     }
-    // What is done already is not counted; what is at a consumer is.
+    // The skip does not count acknowledged messages, but does count delivered, unacknowledged ones.
     client.ack(read[0].position, None).await;
     topic.skip("s", 1).await.unwrap();
     assert_eq!(backlogs(&topic).await, [4, 2]);
     topic.skip("s", 0).await.unwrap();
     topic.expire_older("idle", Duration::from_secs(7200)).await.unwrap();
     assert_eq!(backlogs(&topic).await, [4, 2]);
-    // The ledger has to be older, too.
+    // The ledger must also be older than the limit.
     let written = now();
     while now() <= written {}
     topic.expire_older("idle", Duration::ZERO).await.unwrap();
@@ -121,7 +121,7 @@ async fn they_are_skipped_and_expire_when_somebody_says_so() {
     assert!(matches!(missing, BrokerError::SubscriptionNotFound(_)), "{missing}");
 }
 
-/// Of `idle` and `s`.
+/// Returns the backlogs of the subscriptions `idle` and `s`.
 async fn backlogs(topic: &Topic) -> [u64; 2] {
     let stats = topic.stats().await.unwrap();
     ["idle", "s"].map(|name| stats.subscriptions[name].msg_backlog)

@@ -1,4 +1,5 @@
-//! With a filter: what is rejected, put off or breaks it, alone and inside batches.
+//! Delivery tests with a filter: messages that are filtered out, rescheduled or make the filter fail, both
+//! unbatched and in batches.
 
 use weir_extension::ClassName;
 use weir_filter::OnFailure;
@@ -9,7 +10,7 @@ use crate::budget::Budget;
 use crate::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partly_accepted_batch_is_rewritten_and_acknowledged() {
+async fn partly_accepted_batch_is_rewritten_and_acked() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let mixed = batch(&["no0", "a", "no1", "no2", "b", "no3", "no4", "no5", "no6", "c"]);
     let all = batch(&["d", "e"]);
@@ -19,7 +20,7 @@ async fn a_partly_accepted_batch_is_rewritten_and_acknowledged() {
     assert_eq!((first.entry, first.messages), (batch(&["a", "b", "c"]), 3));
     client.ack(first.position, None).await;
     let second = client.next().await;
-    assert_eq!(second.entry, all, "untouched, byte for byte");
+    assert_eq!(second.entry, all, "a fully accepted batch must be delivered byte for byte");
     client.ack(second.position, None).await;
     assert_eq!(client.read(1).await, ["f"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
@@ -29,12 +30,12 @@ async fn a_partly_accepted_batch_is_rewritten_and_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_indexes_of_a_rewritten_batch_are_mapped_back() {
+async fn acked_indexes_of_a_rewritten_batch_are_mapped_back() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, [batch(&["no0", "a", "no1", "b", "c"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     client.next().await;
-    // Of [a, b, c], b is still to come.
+    // Of [a, b, c], only b remains unacknowledged.
     client.ack(positions[0], Some(vec![1])).await;
     client.consumer.redeliver(None);
     assert_eq!(shown(&client.next().await), (vec!["b".to_owned()], vec![0]));
@@ -43,15 +44,15 @@ async fn acknowledged_indexes_of_a_rewritten_batch_are_mapped_back() {
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.msg_backlog, stats.backlog_entries), (1, 1), "also before it is read again");
+    assert_eq!((stats.msg_backlog, stats.backlog_entries), (1, 1), "the backlog must be correct before the entry is read again");
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     assert_eq!(client.read(1).await, ["b"]);
-    assert_eq!(rig.judged.times("a"), 0, "what is done is not judged again");
+    assert_eq!(rig.judged.times("a"), 0, "acknowledged messages must not be evaluated again");
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fifty_thousand_rejected_messages_hold_nothing_back() {
+async fn many_filtered_out_messages_do_not_block_delivery() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let hole = publish(&topic, [single("hole")]).await[0];
     publish(&topic, (0..50_000).map(|i| single(&format!("no{i}")))).await;
@@ -75,9 +76,10 @@ async fn fifty_thousand_rejected_messages_hold_nothing_back() {
     assert_eq!(*rig.judged.0.lock(), ["new"]);
 }
 
-/// Case B11.
+/// One accepted message follows 50,000 that are filtered out, for each subscription type and with 1 or 1,000
+/// permits.
 #[tokio::test(flavor = "multi_thread")]
-async fn rejected_messages_hold_back_no_type_of_subscription_and_no_sibling() {
+async fn filtered_out_messages_block_no_subscription_type_or_sibling() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, (0..50_000).map(|i| single(&format!("no{i}")))).await;
@@ -110,11 +112,11 @@ async fn rejected_messages_hold_back_no_type_of_subscription_and_no_sibling() {
         let mut client = Client::with(&topic, named(&name, kind), permits).await;
         assert_eq!(client.read(1).await, ["new"], "{name}");
     }
-    assert_eq!(rig.judged.0.lock().len(), cases().count(), "only the new one is judged");
+    assert_eq!(rig.judged.0.lock().len(), cases().count(), "only the new message may be evaluated");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
+async fn subscription_counts_as_a_scan_until_it_catches_up() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let n_scans = || topic.core().scanned().scans.at_work.get();
     let backlog = || (0..3000).map(|_| single("no"));
@@ -124,7 +126,7 @@ async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
     assert_eq!(n_scans(), 1);
     rig.judged.let_go();
     assert_eq!(client.read(1).await, ["hang"]);
-    // On a busy machine any batch may take long.
+    // Retry, because any batch can be slow on a busy machine.
     for _ in 0..500 {
         publish(&topic, [single("yes")]).await;
         assert_eq!(client.read(1).await, ["yes"]);
@@ -132,12 +134,12 @@ async fn a_subscription_is_a_scan_as_long_as_it_is_behind() {
             return;
         }
     }
-    panic!("it has caught up long ago");
+    panic!("the subscription still counts as a scan after catching up");
 }
 
-/// Nothing is accepted, so no acknowledgement has the cursor written.
+/// No message is accepted, so the cursor must be persisted without any acknowledgement.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_scan_over_rejected_messages_goes_on_where_it_was_after_a_restart() {
+async fn scan_over_filtered_out_messages_resumes_after_restart() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let scanned = publish(&topic, (0..2_000).map(|i| single(&format!("no{i}")))).await.pop();
     let client = Client::new(&topic, SubscriptionType::Exclusive, 1).await;
@@ -154,7 +156,7 @@ async fn a_scan_over_rejected_messages_goes_on_where_it_was_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn few_entries_are_open_at_a_time_when_they_unpack_to_much() {
+async fn few_large_entries_are_decompressed_at_a_time() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, (0..50).map(|_| single("huge"))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -163,7 +165,7 @@ async fn few_entries_are_open_at_a_time_when_they_unpack_to_much() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deliver_lets_through_what_breaks_the_filter() {
+async fn deliver_policy_delivers_failed_messages() {
     let (_rig, topic) = filtered(OnFailure::Deliver).await;
     publish(&topic, [batch(&["a", "bad", "no"]), sealed(), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -173,7 +175,7 @@ async fn deliver_lets_through_what_breaks_the_filter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn discard_acknowledges_what_breaks_the_filter() {
+async fn discard_policy_acks_failed_messages() {
     let (_rig, topic) = filtered(OnFailure::Discard).await;
     publish(&topic, [batch(&["a", "bad", "no"]), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -183,17 +185,17 @@ async fn discard_acknowledges_what_breaks_the_filter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_read_is_never_acknowledged() {
+async fn unreadable_entries_are_never_acked() {
     for on_failure in [OnFailure::Withhold, OnFailure::Discard] {
         let (rig, topic) = filtered(on_failure).await;
         publish(&topic, [sealed(), single("b"), sealed()]).await;
         let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-        assert_eq!(client.read(1).await, ["b"], "it holds nobody else up");
+        assert_eq!(client.read(1).await, ["b"], "an unreadable entry must not block others");
         let stats = until(&topic, |stats| stats.filter.withheld_attempts >= 4).await;
         assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (2, 2));
         assert_eq!((stats.filter.broke_withheld, stats.filter.broke_discarded), (2, 0));
         assert!(stats.filter.last_failure.unwrap().contains("sealed"));
-        // Whoever can read it gets it.
+        // With the `deliver` policy, the entries go to the consumer, which may be able to read them.
         rig.bind("t", OnFailure::Deliver).await;
         assert_eq!(client.read(2).await, ["secret", "secret"]);
         until(&topic, |stats| stats.msg_backlog == 0).await;
@@ -201,17 +203,17 @@ async fn what_cannot_be_read_is_never_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_acknowledgement_of_a_first_part_is_not_taken_for_one_of_the_next() {
+async fn late_ack_of_the_first_part_does_not_ack_the_next() {
     for kind in [SubscriptionType::Exclusive, SubscriptionType::Shared] {
         let (_rig, topic) = filtered(OnFailure::Withhold).await;
         let position = publish(&topic, [batch(&["a", "later", "b"])]).await[0];
         let mut client = Client::new(&topic, kind, 100).await;
-        // The client has the first part twice, and acknowledges one copy.
+        // The client receives the first part twice and acknowledges one copy.
         client.next().await;
         assert_eq!(texts(&client.next().await.entry), ["later"]);
         client.consumer.redeliver(None);
         assert_eq!(client.read(1).await, ["a", "b"]);
-        // Now the other one: the next part is not done.
+        // Acknowledging the other copy must not complete the next part.
         client.ack(position, None).await;
         let stats = until(&topic, |stats| stats.msg_backlog == 1).await;
         assert_eq!(stats.backlog_entries, 1);
@@ -221,12 +223,12 @@ async fn a_late_acknowledgement_of_a_first_part_is_not_taken_for_one_of_the_next
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acknowledgement_that_comes_before_the_next_part_is_sent_is_not_about_it() {
+async fn ack_before_the_next_part_is_sent_does_not_cover_it() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["a", "later", "b"])]).await[0];
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 2).await;
     assert_eq!(client.read(1).await, ["a", "b"]);
-    // The next part is ready, and not taken by the connection yet.
+    // The next part is queued, but the connection has not read it yet.
     client.consumer.flow(1);
     until(&topic, |stats| stats.unacked_messages == 1).await;
     client.ack(position, None).await;
@@ -235,7 +237,7 @@ async fn an_acknowledgement_that_comes_before_the_next_part_is_sent_is_not_about
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_spares_a_part_that_was_sent_after_it() {
+async fn cumulative_ack_excludes_a_part_sent_later() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["a", "later"]), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -248,18 +250,18 @@ async fn a_cumulative_acknowledgement_spares_a_part_that_was_sent_after_it() {
     client.ack(first.position, None).await;
     let part = client.next().await;
     assert_eq!((is_alias(part.position), texts(&part.entry)), (true, vec!["later".to_owned()]));
-    // Of what was read before the part came.
+    // Acknowledge up to an entry that was delivered before the part.
     cumulative(&client, second.position).await;
     let stats = until(&topic, |stats| stats.msg_backlog <= 1).await;
     assert_eq!(stats.msg_backlog, 1);
-    // Nor does what is read after it cover it: a stock client passes over what comes from before its own
-    // acknowledgement.
+    // A cumulative ack of an entry delivered after the part does not cover it either: a stock client drops
+    // messages positioned before its own last cumulative ack.
     let third = publish(&topic, [single("c")]).await[0];
     assert_eq!(client.next().await.position, third);
     cumulative(&client, third).await;
     let stats = until(&topic, |stats| stats.unacked_messages <= 1).await;
     assert_eq!(stats.msg_backlog, 1);
-    // Another client does not.
+    // A different client does not drop it.
     drop(client);
     let other = ConsumerOptions { consumer_name: "other".to_owned(), ..options(SubscriptionType::Exclusive) };
     let mut client = Client::with(&topic, other, 100).await;
@@ -270,13 +272,14 @@ async fn a_cumulative_acknowledgement_spares_a_part_that_was_sent_after_it() {
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
-/// A filter kept it back, and is gone: a client that acknowledges something later has never had it.
+/// The filter withheld a message and was then unbound. A client that acknowledges a later message has never
+/// received the withheld one.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_filter_kept_back_is_not_acknowledged_with_something_later() {
+async fn cumulative_ack_excludes_withheld_messages_after_unbinding() {
     for restarted in [false, true] {
         let mut rig = Rig::new().await;
         let mut topic = rig.topic("t").await;
-        // The subscription does not know of a filter yet.
+        // Create the subscription before the filter is bound.
         topic.create_subscription("s", Start::Earliest).await.unwrap();
         rig.bind("t", OnFailure::Withhold).await;
         let positions = publish(&topic, [single("bad0"), batch(&["a", "bad1"]), single("b")]).await;
@@ -294,7 +297,8 @@ async fn what_a_filter_kept_back_is_not_acknowledged_with_something_later() {
         client.consumer.acknowledge(AckKind::Cumulative, &ack).await.unwrap();
         client.ack(positions[1], None).await;
         client.consumer.flow(100);
-        // After a restart it is not known whether the client had "b", or named it for a batch that follows.
+        // After a restart, the broker cannot tell whether the client received "b" or used its position to
+        // acknowledge part of a following batch.
         let expected = &["b", "bad0", "bad1"][usize::from(!restarted)..];
         let mut come = client.read(expected.len()).await;
         come.sort();
@@ -304,9 +308,9 @@ async fn what_a_filter_kept_back_is_not_acknowledged_with_something_later() {
     }
 }
 
-/// Without a filter, what a client had from the process before is done as it says.
+/// Without a filter, an acknowledgement of messages delivered before the restart applies in full.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_kept_over_a_restart_covers_what_was_sent_whole() {
+async fn cumulative_ack_after_restart_covers_unfiltered_entries() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, [single("a"), batch(&["b", "c"]), single("d"), single("e")]).await;
@@ -326,7 +330,7 @@ async fn a_cumulative_acknowledgement_kept_over_a_restart_covers_what_was_sent_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn withhold_tries_again_and_never_acknowledges() {
+async fn withhold_policy_retries_and_never_acks() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("a"), single("bad"), batch(&["b", "sick", "c"]), single("d")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -335,15 +339,15 @@ async fn withhold_tries_again_and_never_acknowledges() {
     assert_eq!(read, ["a", "b", "c", "d", "sick"]);
     let stats = until(&topic, |stats| stats.filter.withheld_attempts >= 4).await;
     assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1, 1));
-    assert_eq!(stats.filter.broke_withheld, 2, "each message once, however often it is tried");
+    assert_eq!(stats.filter.broke_withheld, 2, "each message must count once, regardless of retries");
     let FilterStats { processed, accepted, withheld_attempts, .. } = stats.filter;
     assert_eq!(processed, accepted + withheld_attempts);
     assert!(stats.filter.last_failure.unwrap().contains("test.Words"));
 }
 
-/// Case B12. A busy machine makes pauses longer, never shorter.
+/// Only the lower bound is checked: a busy machine can lengthen the backoff but not shorten it.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_withheld_is_tried_after_growing_pauses() {
+async fn withheld_messages_are_retried_with_growing_backoff() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("bad")]).await;
     let begun = std::time::Instant::now();
@@ -353,7 +357,7 @@ async fn what_is_withheld_is_tried_after_growing_pauses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_spares_what_was_never_seen() {
+async fn cumulative_ack_excludes_undelivered_messages() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("bad"), single("a")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -364,10 +368,10 @@ async fn a_cumulative_acknowledgement_spares_what_was_never_seen() {
     assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1, 1));
 }
 
-/// Of a batch that begins a ledger a client acknowledges a part, and with it what lies before the ledger; not what it
-/// got since.
+/// To acknowledge part of a ledger's first batch cumulatively, a client acknowledges up to the end of the
+/// previous ledger. That must not cover messages delivered after the batch.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_the_first_batch_of_a_ledger_spares_what_came_after_it() {
+async fn partial_ack_of_a_ledgers_first_batch_excludes_later_deliveries() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("a"), single("later0")]).await;
     topic.core().engine.log.roll(topic.core().id, Roll::Now).unwrap();
@@ -383,7 +387,7 @@ async fn a_part_of_the_first_batch_of_a_ledger_spares_what_came_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rescheduled_messages_come_after_their_delay() {
+async fn rescheduled_messages_are_delivered_after_their_delay() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("later0"), batch(&["a", "later1", "no", "b"]), single("c")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -396,7 +400,7 @@ async fn rescheduled_messages_come_after_their_delay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_redelivery_is_not_judged_again() {
+async fn redelivery_is_not_evaluated_again() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["a", "no", "b"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -407,7 +411,7 @@ async fn a_redelivery_is_not_judged_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_filter_pauses_at_the_cursor_and_says_why() {
+async fn missing_filter_pauses_delivery_and_reports_the_reason() {
     let rig = Rig::new().await;
     rig.broker.put_binding(binding("t", "test.Missing", OnFailure::Discard)).await.unwrap();
     let topic = rig.topic("t").await;
@@ -422,7 +426,7 @@ async fn a_missing_filter_pauses_at_the_cursor_and_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_that_comes_back_ends_the_pause() {
+async fn registering_the_filter_again_resumes_delivery() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     assert!(rig.extensions.remove_builtin(&ClassName::new("test.Words").unwrap()));
     publish(&topic, [single("a"), single("no"), single("b")]).await;
@@ -433,7 +437,7 @@ async fn a_filter_that_comes_back_ends_the_pause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_consumer_a_pause_begins_and_ends_with_its_cause() {
+async fn pause_status_follows_its_cause_without_a_consumer() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     topic.create_subscription("s", Start::Earliest).await.unwrap();
     let paused = || async {
@@ -449,7 +453,7 @@ async fn without_a_consumer_a_pause_begins_and_ends_with_its_cause() {
     rig.extensions.put_builtin(words(&rig.judged));
     assert_eq!(paused().await, None);
 
-    // Of a consumer that went while delivery waited.
+    // The same holds if a consumer disconnects while delivery is paused.
     rig.extensions.remove_builtin(&class);
     publish(&topic, [single("a")]).await;
     let client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -466,9 +470,9 @@ async fn without_a_consumer_a_pause_begins_and_ends_with_its_cause() {
     assert_eq!(client.read(1).await, ["a"]);
 }
 
-/// With a consumer that waits, too: nothing has come that would have been held up.
+/// The pause is reported even if a consumer is connected and no message has been blocked yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_is_known_before_a_message_comes() {
+async fn pause_is_reported_before_any_message_arrives() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     rig.extensions.remove_builtin(&ClassName::new("test.Words").unwrap());
@@ -481,7 +485,7 @@ async fn a_pause_is_known_before_a_message_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_deliver_a_missing_filter_lets_everything_through() {
+async fn deliver_policy_delivers_everything_if_the_filter_is_missing() {
     let rig = Rig::new().await;
     rig.broker.put_binding(binding("t", "test.Missing", OnFailure::Deliver)).await.unwrap();
     let topic = rig.topic("t").await;
@@ -491,7 +495,7 @@ async fn with_deliver_a_missing_filter_lets_everything_through() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_subscriptions_are_not_touched() {
+async fn other_subscriptions_are_unaffected() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("no"), single("a")]).await;
     let other = ConsumerOptions { subscription: "other".to_owned(), ..options(SubscriptionType::Exclusive) };
@@ -502,7 +506,7 @@ async fn other_subscriptions_are_not_touched() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_message_is_the_last_that_is_let_through() {
+async fn last_message_id_is_the_last_one_not_filtered_out() {
     let rig = Rig::new().await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -517,27 +521,27 @@ async fn the_last_message_is_the_last_that_is_let_through() {
     assert_eq!(last().await, Some((positions[0], 2)));
     publish(&topic, (0..2_000).map(|n| single(&format!("no-{n}")))).await;
     assert_eq!(last().await, Some((positions[0], 2)));
-    // What is put off comes later, and is waited for.
+    // A rescheduled message will be delivered later, so it counts as the last message.
     let later = publish(&topic, [single("later1"), single("no6")]).await;
     assert_eq!(last().await, Some((later[0], 1)));
-    // Set to the end, it has judged none: they are looked through from there.
+    // After a seek to the end, none of these has been evaluated, so the search runs backwards from there.
     publish(&topic, (0..600).map(|n| single(&format!("no+{n}")))).await;
     client.consumer.seek(SeekTo::Latest).await.unwrap();
     assert_eq!(last().await, Some((later[0], 1)));
-    // A cursor before the first entry of a ledger stands at the end of the one before.
+    // A cursor before the first entry of a ledger points to the end of the previous ledger.
     let subscription = topic.subscription("s").unwrap();
     let behind = Position { entry: u64::MAX, ..later[0] };
     let found = weir_filter::Worker::for_people(|worker| subscription.last_let_through(worker, behind));
     assert_eq!(found.unwrap().map(|(position, _)| position), Some(later[0]));
-    // What cannot be judged is not taken for rejected.
+    // A message that cannot be evaluated is not treated as filtered out.
     rig.broker.put_binding(binding("t", "test.Missing", OnFailure::Withhold)).await.unwrap();
     let found = weir_filter::Worker::for_people(|worker| subscription.last_let_through(worker, behind));
     assert!(found.is_err_and(|error| error.to_string().contains("test.Missing")));
 }
 
-/// What is read ahead there is neither lost nor judged twice, and nothing stays taken for it.
+/// Entries that are read ahead are neither lost nor evaluated twice, and their memory budget is released.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_scan_over_rejected_messages_skips_and_repeats_none() {
+async fn long_scan_neither_skips_nor_repeats_messages() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let budget = Budget::new(usize::MAX, usize::MAX, 1 << 20);
     let consumer = || ConsumerOptions { share: budget.share(), ..options(SubscriptionType::Exclusive) };
@@ -547,13 +551,13 @@ async fn a_long_scan_over_rejected_messages_skips_and_repeats_none() {
     };
     publish(&topic, entries(0..8_000)).await;
     let mut client = Client::with(&topic, consumer(), 1000).await;
-    // Some come while it is at it.
+    // More entries arrive during the scan.
     publish(&topic, entries(8_000..16_000)).await;
     let wanted: Vec<String> = (0..16_000).filter(is_wanted).map(|n| n.to_string()).collect();
     assert_eq!(client.read(400).await, wanted);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
     assert_eq!(stats.filter.processed, 16_000);
-    // Set back in the middle of it, it begins anew.
+    // A seek in the middle of the scan restarts it.
     client.consumer.seek(SeekTo::Earliest).await.unwrap();
     let mut client = Client::with(&topic, consumer(), 1000).await;
     assert_eq!(client.read(100).await, wanted[..100]);
@@ -563,18 +567,18 @@ async fn a_long_scan_over_rejected_messages_skips_and_repeats_none() {
     until(&topic, |stats| stats.msg_backlog == 0).await;
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while budget.held() > 0 {
-        assert!(tokio::time::Instant::now() < deadline, "{} bytes are held for nobody", budget.held());
+        assert!(tokio::time::Instant::now() < deadline, "{} bytes of the budget were not released", budget.held());
         tokio::task::yield_now().await;
     }
 }
 
-/// It misses the deadline of a call that has many of them, and of each alone it does not.
+/// The filter misses the deadline on a call with many messages, but meets it for each message alone.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_filter_keeps_the_order() {
+async fn slow_filter_preserves_order() {
     let (_rig, topic) = filtered(OnFailure::Discard).await;
     let names = |of: std::ops::Range<usize>| of.map(|n| format!("slow{n}")).collect::<Vec<_>>();
     let mut entries: Vec<_> = names(0..50).iter().map(|name| single(name)).collect();
-    // Of which a turn ends within.
+    // A time slice ends in the middle of this batch.
     entries.push(encode(b'B', 0, &names(50..100)));
     entries.extend(names(100..110).iter().map(|name| single(name)));
     publish(&topic, entries).await;
@@ -585,50 +589,50 @@ async fn a_slow_filter_keeps_the_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_filter_lets_others_have_their_turn() {
+async fn slow_filter_does_not_starve_other_topics() {
     let rig = Rig::with_one_thread().await;
     for topic in ["slow", "quick"] {
         rig.bind(topic, OnFailure::Withhold).await;
     }
     let (slow, quick) = (rig.topic("slow").await, rig.topic("quick").await);
-    // Half a minute's work.
+    // About 30 seconds of filter time.
     publish(&slow, (0..3000).map(|n| single(&format!("slow{n}")))).await;
     let mut first = Client::new(&slow, SubscriptionType::Exclusive, 10_000).await;
     assert_eq!(first.read(1).await, ["slow0"]);
     publish(&quick, [single("a")]).await;
     let mut second = Client::new(&quick, SubscriptionType::Exclusive, 10).await;
     assert_eq!(second.read(1).await, ["a"]);
-    // With as much to do it is a scan, too, and the spare thread is not for it.
+    // With an equally large backlog, this subscription also counts as a scan and cannot use the spare worker.
     publish(&quick, (0..3000).map(|n| single(&format!("slower{n}")))).await;
     second.consumer.flow(10_000);
     assert_eq!(second.read(50).await[49], "slower49");
-    assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others");
+    assert_eq!(rig.judged.times("slow2999"), 0, "the subscription waited for the other topic's entire backlog");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_scan_lets_a_sibling_have_its_turn() {
+async fn long_scan_does_not_starve_a_sibling_subscription() {
     let rig = Rig::with_one_thread().await;
     let topic = rig.topic("t").await;
     let of_all = Binding { subscription: None, ..binding("t", "test.Words", OnFailure::Withhold) };
     rig.broker.put_binding(of_all).await.unwrap();
-    // Half a minute's work.
+    // About 30 seconds of filter time.
     publish(&topic, (0..3000).map(|n| single(&format!("slow{n}")))).await;
     let mut scanning = Client::new(&topic, SubscriptionType::Exclusive, 10_000).await;
     assert_eq!(scanning.read(1).await, ["slow0"]);
     let (subscription, start) = ("sibling".to_owned(), Start::Latest);
     let latest = ConsumerOptions { subscription, start, ..options(SubscriptionType::Exclusive) };
     let mut sibling = Client::with(&topic, latest, 10_000).await;
-    // On a busy machine it may be forgotten before it is asked for.
+    // Retry, because on a busy machine the record of the sibling's activity can expire before it is checked.
     while !topic.core().scanned().has_others_beside() {
         publish(&topic, [single("a")]).await;
         assert_eq!(sibling.read(1).await, ["a"]);
-        assert_eq!(rig.judged.times("slow2999"), 0, "it waited for all of the others, or was not noticed");
+        assert_eq!(rig.judged.times("slow2999"), 0, "the sibling waited for the entire scan, or its activity was not detected");
     }
     assert!(rig.judged.times("a") > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_put_off_for_ever_stops_nobody_and_is_set_aside() {
+async fn endlessly_rescheduled_message_is_quarantined_without_blocking_others() {
     let rig = Rig::with(3, 100).await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;

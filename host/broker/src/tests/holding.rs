@@ -1,4 +1,5 @@
-//! A filter that does not come back from a call: who waits for it, who is told, and what comes in its place.
+//! Tests for a filter that hangs in a call: what is blocked, what is reported, and how a replacement takes
+//! over.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use weir_filter::OnFailure;
 use super::rig::*;
 use crate::*;
 
-/// A subscription whose filter has just been held by the second of three messages.
+/// Creates a subscription whose filter hangs on the second of three messages.
 async fn held(on_failure: OnFailure) -> (Rig, Arc<Topic>, Client) {
     let rig = Rig::impatient().await;
     rig.bind("t", on_failure).await;
@@ -19,17 +20,17 @@ async fn held(on_failure: OnFailure) -> (Rig, Arc<Topic>, Client) {
 
 async fn until_paused(topic: &Topic) -> String {
     let stats = until(topic, |stats| stats.paused.is_some()).await;
-    assert_eq!(stats.msg_backlog, 3, "nothing is acknowledged meanwhile");
+    assert_eq!(stats.msg_backlog, 3, "nothing may be acknowledged while the filter hangs");
     stats.paused.unwrap().reason
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_comes_in_its_place_goes_on_and_nothing_is_lost_or_comes_twice() {
+async fn replacement_filter_resumes_without_loss_or_duplicates() {
     let (rig, topic, mut client) = held(OnFailure::Withhold).await;
     let reason = until_paused(&topic).await;
     let version = env!("CARGO_PKG_VERSION");
     assert!(reason.starts_with(&format!("test.Words (version {version}) does not come back")), "{reason}");
-    assert!(reason.contains("weir extension rollback test.Words"), "it says what to do: {reason}");
+    assert!(reason.contains("weir extension rollback test.Words"), "the reason must name the remedy: {reason}");
     let figures = rig.broker.figures();
     assert_eq!((figures.held_threads, figures.paused_subscriptions), (1, 1));
 
@@ -38,8 +39,8 @@ async fn what_comes_in_its_place_goes_on_and_nothing_is_lost_or_comes_twice() {
     rig.extensions.put_builtin(words(&successor).with_version("2"));
     assert_eq!(client.read(3).await, ["a", "hang0", "b"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
-    assert_eq!((stats.paused, rig.broker.figures().held_threads), (None, 1), "its thread is still held");
-    // What it says now is said to nobody.
+    assert_eq!((stats.paused, rig.broker.figures().held_threads), (None, 1), "the worker must still be blocked");
+    // The hung call now returns, and its verdicts are discarded.
     rig.judged.let_go();
     publish(&topic, ["no1", "c"].map(single)).await;
     assert_eq!(client.read(1).await, ["c"]);
@@ -47,22 +48,22 @@ async fn what_comes_in_its_place_goes_on_and_nothing_is_lost_or_comes_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_comes_back_is_heard() {
+async fn verdicts_of_a_call_that_finally_returns_are_used() {
     let (rig, topic, mut client) = held(OnFailure::Discard).await;
     until_paused(&topic).await;
     rig.judged.let_go();
     assert_eq!(client.read(3).await, ["a", "hang0", "b"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
     assert_eq!((stats.paused, stats.filter.accepted), (None, 3));
-    assert_eq!(rig.judged.times("b"), 1, "nothing is judged twice");
+    assert_eq!(rig.judged.times("b"), 1, "no message may be evaluated twice");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_the_policy_to_deliver_messages_pass_it_until_it_comes_back() {
+async fn deliver_policy_bypasses_a_hung_filter_until_it_returns() {
     let (rig, topic, mut client) = held(OnFailure::Deliver).await;
     assert_eq!(client.read(3).await, ["a", "hang0", "b"]);
     publish(&topic, [single("no1")]).await;
-    assert_eq!(client.read(1).await, ["no1"], "unjudged");
+    assert_eq!(client.read(1).await, ["no1"], "must bypass the filter");
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
     assert_eq!((stats.filter.broke_delivered, stats.paused), (4, None));
     assert!(stats.filter.last_failure.unwrap().contains("does not come back"));
@@ -70,7 +71,7 @@ async fn with_the_policy_to_deliver_messages_pass_it_until_it_comes_back() {
     while rig.broker.figures().held_threads > 0 {
         tokio::task::yield_now().await;
     }
-    // Its batch comes a moment after its thread is free; then it is asked again.
+    // The hung call's batch completes shortly after its worker is free. Only then is the filter called again.
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
         publish(&topic, ["no2", "c"].map(single)).await;
@@ -78,12 +79,12 @@ async fn with_the_policy_to_deliver_messages_pass_it_until_it_comes_back() {
             break;
         }
         assert_eq!(client.read(1).await, ["c"]);
-        assert!(tokio::time::Instant::now() < deadline, "it is not asked again");
+        assert!(tokio::time::Instant::now() < deadline, "the filter was never called again");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unbinding_it_or_stopping_does_not_wait_for_it() {
+async fn unbind_and_drain_do_not_wait_for_a_hung_filter() {
     let (rig, topic, mut client) = held(OnFailure::Withhold).await;
     until_paused(&topic).await;
     let target = Target::Topic(topic.name().clone());
@@ -97,14 +98,14 @@ async fn unbinding_it_or_stopping_does_not_wait_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_that_keeps_the_only_thread_holds_up_no_quiet_topic() {
+async fn backlog_on_the_only_worker_does_not_block_a_quiet_topic() {
     let rig = Rig::with_one_thread().await;
     for topic in ["busy", "quiet"] {
         rig.bind(topic, OnFailure::Withhold).await;
     }
     let (busy, quiet) = (rig.topic("busy").await, rig.topic("quiet").await);
     let mut client = Client::new(&quiet, SubscriptionType::Exclusive, 100).await;
-    // A filter that has yet to give a verdict has a thread of its own.
+    // A filter runs on a dedicated thread until it has returned its first verdict.
     publish(&quiet, [single("a")]).await;
     assert_eq!(client.read(1).await, ["a"]);
 

@@ -1,4 +1,4 @@
-//! Ledgers of a topic: what is told of them, and that they go when nobody needs them.
+//! Ledger tests: internal stats, retention and offloading.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::*;
 const KEEP_NOTHING: Retention =
     Retention { size: Some(0), time: Some(Duration::ZERO), check: Duration::from_secs(3600) };
 
-/// Three ledgers of two entries each, the last one open.
+/// Writes three ledgers of two entries each and leaves the last one open.
 async fn three_ledgers(topic: &std::sync::Arc<Topic>) -> Vec<Position> {
     let mut positions = Vec::new();
     for n in 0..3 {
@@ -26,9 +26,9 @@ async fn three_ledgers(topic: &std::sync::Arc<Topic>) -> Vec<Position> {
     positions
 }
 
-/// A message that is set aside holds its ledger until it is dropped.
+/// A quarantined message retains its ledger until the message is dropped.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_set_aside_holds_its_ledger() {
+async fn quarantined_message_retains_its_ledger() {
     let rig = Rig::with(1, 100).await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -57,7 +57,7 @@ fn look_after(topic: &Topic, retention: Retention) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn internal_stats_are_true() {
+async fn internal_stats_match_the_ledgers_and_cursor() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let empty = topic.internal_stats().await.unwrap();
@@ -88,7 +88,7 @@ async fn internal_stats_are_true() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ledgers_go_when_every_subscription_is_through_and_retention_lets_them() {
+async fn ledgers_are_deleted_when_consumed_and_past_retention() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
@@ -97,7 +97,7 @@ async fn ledgers_go_when_every_subscription_is_through_and_retention_lets_them()
     assert_eq!(look_after(&topic, KEEP_NOTHING), 3);
     assert_eq!(client.read(5).await, ["m0", "m1", "m2", "m3", "m4"]);
     until(&topic, |stats| stats.msg_backlog == 1).await;
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 3, "another one has read nothing");
+    assert_eq!(look_after(&topic, KEEP_NOTHING), 3, "the slow subscription must retain all ledgers");
     topic.delete_subscription("slow", false).await.unwrap();
     let keep = Retention { size: None, time: None, ..KEEP_NOTHING };
     assert_eq!(look_after(&topic, keep), 3);
@@ -108,7 +108,7 @@ async fn ledgers_go_when_every_subscription_is_through_and_retention_lets_them()
     until(&topic, |stats| stats.msg_backlog == 0).await;
     drop((client, topic));
 
-    // What comes later gets what is there.
+    // A subscription that is created later receives the remaining entries.
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     let mut late = options(SubscriptionType::Exclusive);
@@ -122,7 +122,7 @@ async fn ledgers_go_when_every_subscription_is_through_and_retention_lets_them()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_out_at_a_consumer_holds_its_ledger() {
+async fn unacked_message_retains_its_ledger() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = three_ledgers(&topic).await;
@@ -134,15 +134,15 @@ async fn what_is_out_at_a_consumer_holds_its_ledger() {
         client.ack(*position, None).await;
     }
     until(&topic, |stats| stats.msg_backlog == 1).await;
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 3, "one message is not acknowledged");
+    assert_eq!(look_after(&topic, KEEP_NOTHING), 3, "one unacknowledged message must retain all ledgers");
     client.ack(positions[0], None).await;
     until(&topic, |stats| stats.msg_backlog == 0).await;
     assert_eq!(look_after(&topic, KEEP_NOTHING), 1);
 }
 
-/// Nobody has asked for it since the start.
+/// No client has used the topic since the broker started.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_nobody_uses_is_looked_after() {
+async fn maintenance_runs_on_unloaded_topics() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let (name, id) = (topic.name().clone(), topic.core().id);
@@ -165,15 +165,15 @@ async fn a_topic_that_nobody_uses_is_looked_after() {
     assert_eq!(local(), [None; 3]);
     rig.broker.look_after_idle().await;
     assert_eq!(local(), [Some(Local::Gone), Some(Local::Gone), None]);
-    assert!(rig.broker.loaded().is_empty(), "it is let go");
+    assert!(rig.broker.loaded().is_empty(), "the topic must be unloaded again");
 
-    // What was read is deleted.
+    // Consumed ledgers are deleted.
     let mut client = Client::new(&rig.topic("t").await, SubscriptionType::Exclusive, 10).await;
     assert_eq!(client.read(6).await.len(), 6);
     until(&*rig.topic("t").await, |stats| stats.msg_backlog == 0).await;
     drop(client);
     rig.broker.look_after_idle().await;
-    assert_eq!((rig.broker.loaded().len(), ledgers().len()), (1, 3), "it is in use, and so another's task");
+    assert_eq!((rig.broker.loaded().len(), ledgers().len()), (1, 3), "a loaded topic must be left to its own maintenance");
     let rig = rig.restart().await;
     rig.broker.look_after_idle().await;
     assert_eq!(rig.broker.engine().log.ledgers(id).unwrap().len(), 1);
@@ -181,7 +181,7 @@ async fn a_topic_that_nobody_uses_is_looked_after() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_that_is_not_good_is_written_again_before_the_copy_on_disk_goes() {
+async fn corrupt_object_is_uploaded_again_before_the_local_copy_is_deleted() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = three_ledgers(&topic).await;
@@ -199,7 +199,8 @@ async fn an_object_that_is_not_good_is_written_again_before_the_copy_on_disk_goe
     let at_once = |policy: &mut OffloadPolicy| policy.deletion_lag_millis = Some(0);
     rig.broker.change_offload_policy(PolicyOf::Topic(topic.name().clone()), at_once).await.unwrap();
     let before = core.log.read(core.id, positions[0], 100, usize::MAX).unwrap();
-    // Once to write it again, once to drop the copy; the change of the policy has begun with it.
+    // One pass uploads the object again and one deletes the local copy. The policy change has already started
+    // a pass.
     for _ in 0..2 {
         topic.offload_by_itself().await.unwrap();
         assert_eq!(core.log.read(core.id, positions[0], 100, usize::MAX).unwrap(), before);
@@ -209,7 +210,8 @@ async fn an_object_that_is_not_good_is_written_again_before_the_copy_on_disk_goe
     assert_eq!(local, [Some(Local::Gone), Some(Local::Gone), None]);
 }
 
-/// Sets a topic's policy and does what is due by it; gives what is left on disk of each ledger that is offloaded.
+/// Sets the topic's offload policy and runs the work that is due. Returns the state of each offloaded
+/// ledger's local copy.
 async fn offload_by(rig: &Rig, topic: &std::sync::Arc<Topic>, to: OffloadPolicy) -> Vec<Option<Local>> {
     let of = PolicyOf::Topic(topic.name().clone());
     rig.broker.change_offload_policy(of, move |policy| *policy = to).await.unwrap();
@@ -218,9 +220,9 @@ async fn offload_by(rig: &Rig, topic: &std::sync::Arc<Topic>, to: OffloadPolicy)
     ledgers.iter().map(|one| one.offloaded.map(|one| one.local)).collect()
 }
 
-/// That both happen when their time is over is shown from outside, in `offload/policies.rs`.
+/// The end-to-end tests in `offload/policies.rs` check that both happen once their time has elapsed.
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_offloaded_or_dropped_before_its_time() {
+async fn nothing_is_offloaded_or_deleted_early() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     topic.create_subscription("s", Start::Earliest).await.unwrap();

@@ -1,8 +1,9 @@
-//! Model test of acknowledgements: any interleaving of publishing, reading, late, repeated and foreign acknowledgements,
-//! consumer replacement, quarantine release, filter changes, unbinding and restarts.
+//! Model test of acknowledgements. It interleaves publishing, reading, late and repeated acknowledgements,
+//! acknowledgements from other consumers, consumer replacement, quarantine release, filter changes, unbinding
+//! and restarts.
 //!
-//! The clients behave as the stock ones do: they keep one tracker for each delivery, finish a batch with a whole-entry
-//! acknowledgement, and drop what arrives below their last cumulative acknowledgement.
+//! The clients behave like stock clients: they keep one tracker per delivery, finish a batch with a
+//! whole-entry acknowledgement, and drop messages positioned before their last cumulative acknowledgement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,19 +15,20 @@ use weir_filter::OnFailure;
 use super::rig::*;
 use crate::*;
 
-/// What the filter `test.Words` does with a message; to `test.Regions` it is the region of the consumer that it is for.
+/// Message prefixes. `test.Words` chooses its verdict by the prefix; `test.Regions` reads it as the target
+/// consumer's region.
 const WORDS: &[&str] = &["yes", "yes", "yes", "later", "later", "no", "no", "sick", "bad"];
 
-/// How a client treats batches.
+/// How a client acknowledges batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Habit {
-    /// It acknowledges whole entries only.
+    /// Acknowledges whole entries only.
     Default,
-    /// It acknowledges by index, and has not declared that.
+    /// Acknowledges by batch index without having declared support for it.
     ByIndex,
-    /// It acknowledges by index and is sent masked batches; its tracker starts with all slots.
+    /// Acknowledges by batch index and receives masked batches. Its tracker starts with all slots.
     Declared,
-    /// It is sent masked batches, and its tracker starts from the `ack_set`.
+    /// Receives masked batches. Its tracker starts from the `ack_set`.
     Modern,
 }
 
@@ -36,15 +38,16 @@ enum Step {
         batched: bool,
         words: Vec<&'static str>,
     },
-    /// Each consumer reads what comes soon.
+    /// Each consumer reads the deliveries that arrive within a short timeout.
     Read,
-    /// Some consumer acknowledges messages of any delivery that any consumer ever had: those at which the bits are set.
+    /// Any consumer acknowledges the messages selected by `bits` from any earlier delivery to any consumer.
     Acknowledge {
         by: usize,
         delivery: usize,
         bits: u8,
     },
-    /// The same of one message, cumulatively; the acknowledgement may never arrive.
+    /// Any consumer acknowledges cumulatively up to one message of an earlier delivery. The acknowledgement
+    /// may be lost.
     AcknowledgeUpTo {
         by: usize,
         delivery: usize,
@@ -52,13 +55,13 @@ enum Step {
         is_lost: bool,
     },
     Redeliver(usize),
-    /// A consumer is closed, and a new one takes its place.
+    /// A consumer closes and a new one replaces it.
     Replace(usize, Habit),
-    /// A consumer loses its connection, and comes back.
+    /// A consumer loses its connection and reconnects.
     Reconnect(usize),
     Bind(Option<&'static str>),
     Release,
-    /// The process is killed and started again; the consumers come back.
+    /// The broker is killed and restarted, and the consumers reconnect.
     Restart,
 }
 
@@ -88,24 +91,24 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 10..50)
 }
 
-/// A delivery as its client holds it.
+/// The client's state for one delivery.
 struct Handle {
     id: Position,
-    /// The texts that were shown, by the client's index.
+    /// The texts passed to the application, by the client's batch index.
     shown: BTreeMap<u32, String>,
-    /// The slots that its tracker has as unacknowledged.
+    /// The slots that the client still tracks as unacknowledged.
     tracker: BTreeSet<u32>,
     by_index: bool,
-    /// This process has sent it.
+    /// Whether it was delivered since the last restart.
     is_current: bool,
 }
 
-/// An application's consumer; it outlives its connections.
+/// An application's consumer, which outlives its connections.
 struct App {
     name: String,
     habit: Habit,
     client: Option<Client>,
-    /// Its last cumulative acknowledgement, as clients compare ids.
+    /// The last cumulative acknowledgement, in the form in which clients compare ids.
     acknowledged: Option<(u64, i64)>,
 }
 
@@ -115,14 +118,14 @@ struct World {
     kind: SubscriptionType,
     apps: Vec<App>,
     n_apps: usize,
-    /// The id that the producer was given for each message.
+    /// The id that the producer received for each message.
     published: BTreeMap<String, (Position, u32)>,
     handles: Vec<Handle>,
-    /// The messages that were last sent under each id.
+    /// The messages most recently delivered under each id.
     parts: BTreeMap<Position, BTreeSet<String>>,
-    /// Messages that some acknowledgement was allowed to complete.
+    /// Messages that an acknowledgement was allowed to complete.
     meant: BTreeSet<String>,
-    /// Messages that must not come again.
+    /// Messages that must not be redelivered.
     completed: BTreeSet<String>,
 }
 
@@ -189,7 +192,7 @@ impl World {
         let broker = &self.rig.broker;
         match class {
             Some(class) => broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap(),
-            // There may be none.
+            // Ignore the result: there may be no binding.
             None => drop(broker.remove_binding(&Target::Topic(self.topic.name().clone()), Some("s")).await),
         }
     }
@@ -204,10 +207,12 @@ impl World {
         }
     }
 
-    /// Has each consumer read what comes soon. What that is depends on the machine; what is true of it does not.
+    /// Lets each consumer read the deliveries that arrive within a short timeout. Which ones arrive depends
+    /// on timing; the invariants do not.
     async fn read(&mut self) {
         for which in 0..self.apps.len() {
-            // Until then its acknowledgements name entries that may not have been read yet.
+            // Until permits are granted, the consumer's acknowledgements may refer to entries that the
+            // dispatcher has not read yet.
             self.consumer(which).flow(1000);
             loop {
                 let deliveries = &mut self.apps[which].client.as_mut().unwrap().deliveries;
@@ -222,15 +227,16 @@ impl World {
         let (texts, indexes) = shown(delivery);
         let shown: BTreeMap<u32, String> = indexes.into_iter().zip(texts).collect();
         for (index, text) in &shown {
-            assert!(!self.completed.contains(text), "{text} comes after its acknowledgement");
+            assert!(!self.completed.contains(text), "{text} was delivered after its acknowledgement");
             let (position, published_index) = self.published[text];
-            assert!(id == position || is_alias(id), "{text} of {position:?} comes as {id:?}");
+            assert!(id == position || is_alias(id), "{text} was published as {position:?} but delivered as {id:?}");
             if matches!(app.habit, Habit::Declared | Habit::Modern) {
-                assert_eq!(*index, published_index, "{text} has another index than its producer's");
+                assert_eq!(*index, published_index, "{text} was delivered with a different index than it was published with");
             }
-            // A rejection may be forgotten in a crash, and then another filter decides.
+            // A crash can lose the record that a message was filtered out, and another filter may then accept
+            // it.
             let is_new = self.parts.get(&id).is_some_and(|before| !before.contains(text));
-            assert!(!is_new || text.starts_with("no"), "{text} joins the part that was sent as {id:?}");
+            assert!(!is_new || text.starts_with("no"), "{text} was added to the part already delivered as {id:?}");
         }
         self.parts.insert(id, shown.values().cloned().collect());
         if Some(signed(id)) <= app.acknowledged {
@@ -256,7 +262,7 @@ impl World {
             self.meant.insert(text.clone());
         }
         let Some(ack) = handle.ack() else { return };
-        // A message that a filter has since moved to an alias, or to quarantine, comes once more.
+        // A message that a filter has since moved to an alias or to the quarantine is delivered once more.
         let last_sent = &self.parts[&handle.id];
         let is_out = |text: &&String| handle.is_current && ack.unacked.is_none() && last_sent.contains(*text);
         let is_stable = |text: &&String| text.starts_with("yes") && !self.kind.is_shared();
@@ -324,7 +330,8 @@ impl World {
         self
     }
 
-    /// Without a filter, new consumers get every message that was neither rejected nor acknowledged; then nothing is left.
+    /// Unbinds the filter and checks that new consumers receive every message that was neither filtered out
+    /// nor acknowledged, leaving an empty backlog.
     async fn finish(mut self) {
         self.bind(None).await;
         for which in 0..self.apps.len() {
@@ -343,7 +350,7 @@ impl World {
             if (stats.msg_backlog, stats.unacked_messages, stats.filter.quarantined_now) == (0, 0, 0) {
                 break;
             }
-            assert!(tokio::time::Instant::now() < deadline, "the backlog stays: {stats:#?}");
+            assert!(tokio::time::Instant::now() < deadline, "the backlog did not drain: {stats:#?}");
         }
         let is_lost = |text: &&String| !self.meant.contains(*text) && !text.starts_with("no");
         assert_eq!(self.published.keys().filter(is_lost).collect::<Vec<_>>(), Vec::<&String>::new(), "lost");
@@ -355,7 +362,7 @@ fn texts_in(delivery: &Delivery) -> usize {
 }
 
 impl Handle {
-    /// What its client sends with the tracker as it is, if anything.
+    /// Returns the acknowledgement, if any, that the client sends for the tracker's current state.
     fn ack(&self) -> Option<Ack> {
         let unacked = (!self.tracker.is_empty()).then(|| self.tracker.iter().copied().collect());
         (self.by_index || unacked.is_none()).then_some(Ack { position: self.id, unacked, batch_size: None })
@@ -374,7 +381,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(31), ..ProptestConfig::default() })]
 
     #[test]
-    fn an_acknowledgement_completes_only_what_it_was_meant_for(
+    fn ack_completes_only_the_intended_messages(
         kind in prop::sample::select(ALL_KINDS),
         (class, habit) in (classes(), habits()),
         steps in steps(),

@@ -1,9 +1,12 @@
-//! Filters that ask to whom a message is offered, how often that was, and for which subscription.
+//! Tests for filters that read the consumer, the redelivery count or the subscription.
 //!
-//! The filter: a text begins with the region of the consumer that may have it (`west 1`), or `any`, and is put off for
-//! others; one that holds `once` is rejected when it is asked for again, and one that holds `tired` is put off then, for an
-//! hour, or `dozing`, for a moment;
-//! `known…` is accepted where the subscription is said to be `known`.
+//! The test filter decides by the message text:
+//!
+//! - A text that starts with a region (`west 1`) is accepted for consumers in that region and rescheduled for
+//!   others. `any` matches every region.
+//! - On redelivery, a text that contains `once` is filtered out, `tired` is rescheduled by an hour, and
+//!   `dozing` by 30 ms.
+//! - `known…` is accepted if the subscription property `known` is `yes`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use crate::budget::Budget;
 use crate::subscription::millis;
 use crate::*;
 
-/// Of a field that has a message's text.
+/// Creates the test filter, which reads the message text from the field `text`.
 pub(super) fn regions(text: Field, class: &str, judged: &Arc<Judged>) -> Builtin {
     let judged = Arc::clone(judged);
     let reads = vec![
@@ -32,7 +35,7 @@ pub(super) fn regions(text: Field, class: &str, judged: &Arc<Judged>) -> Builtin
     })
 }
 
-/// Notes whom it was asked about last: `text>consumer`.
+/// Filter that logs each evaluation as `text>consumer`.
 struct Regions(Arc<Judged>);
 
 impl MessageFilter for Regions {
@@ -80,7 +83,7 @@ fn of(region: &str, kind: SubscriptionType) -> ConsumerOptions {
     ConsumerOptions { consumer_name: format!("in {region}"), metadata, ..options(kind) }
 }
 
-/// Acknowledges, and asks for one more; does not wait for the disk.
+/// Acknowledges the delivery and grants one permit, without waiting for the write.
 fn done(client: &Client, delivery: &Delivery) {
     let ack = [Ack { position: delivery.position, unacked: None, batch_size: None }];
     drop(client.consumer.acknowledge(AckKind::Individual, &ack));
@@ -88,7 +91,7 @@ fn done(client: &Client, delivery: &Delivery) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_consumer_of_a_shared_subscription_gets_what_is_for_it() {
+async fn shared_consumers_receive_only_messages_accepted_for_them() {
     let (_rig, topic) = asking().await;
     let mixed = |i: usize| format!("{} {i}", ["west", "east", "any"][i % 3]);
     publish(&topic, (0..300).map(|i| single(&mixed(i)))).await;
@@ -103,7 +106,7 @@ async fn each_consumer_of_a_shared_subscription_gets_what_is_for_it() {
         let client = [&west, &east][nth];
         done(client, &delivery);
         let text = texts(&delivery.entry).remove(0);
-        assert!(!text.starts_with(["east", "west"][nth]), "{text} came to consumer {nth}");
+        assert!(!text.starts_with(["east", "west"][nth]), "{text} was delivered to consumer {nth}");
         count[nth] += 1;
         seen.push(text);
     }
@@ -116,12 +119,12 @@ async fn each_consumer_of_a_shared_subscription_gets_what_is_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_for_nobody_here_waits_for_who_may_have_it() {
+async fn message_waits_for_a_consumer_that_the_filter_accepts() {
     for kind in [SubscriptionType::Exclusive, SubscriptionType::Failover, SubscriptionType::Shared] {
         let (_rig, topic) = asking().await;
         publish(&topic, [single("west 1"), single("any 2")]).await;
         let mut east = Client::with(&topic, of("east", kind), 10).await;
-        assert_eq!(east.read(1).await, ["any 2"], "{kind:?}: it holds nobody up");
+        assert_eq!(east.read(1).await, ["any 2"], "{kind:?}: a waiting message must not block others");
         until(&topic, |stats| stats.filter.rescheduled >= 2).await;
         drop(east);
         let mut west = Client::with(&topic, of("west", kind), 10).await;
@@ -131,7 +134,7 @@ async fn what_is_for_nobody_here_waits_for_who_may_have_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_accepted_is_judged_again_when_it_is_asked_for_again() {
+async fn accepted_message_is_evaluated_again_on_redelivery() {
     for kind in [SubscriptionType::Exclusive, SubscriptionType::Shared, SubscriptionType::KeyShared] {
         let (_rig, topic) = asking().await;
         publish(&topic, [batch(&["any 1", "any once 2", "any 3"]), single("any once 4"), single("any 5")])
@@ -149,7 +152,7 @@ async fn what_was_accepted_is_judged_again_when_it_is_asked_for_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_for_a_consumer_is_never_set_aside() {
+async fn message_waiting_for_a_consumer_is_never_quarantined() {
     let rig = Rig::with(2, 100).await;
     rig.broker.put_binding(binding("t", "test.Regions", OnFailure::Withhold)).await.unwrap();
     let topic = rig.topic("t").await;
@@ -158,7 +161,7 @@ async fn what_waits_for_a_consumer_is_never_set_aside() {
     let first = west.next().await;
     assert_eq!(texts(&first.entry), ["west once 1"]);
     west.consumer.redeliver(None);
-    // The other one has been asked for by nobody, and waits.
+    // The other message was never delivered, so it is not a redelivery and keeps waiting.
     let stats = until(&topic, |stats| stats.filter.rescheduled >= 8).await;
     assert_eq!((stats.filter.rejected, stats.filter.quarantined, stats.msg_backlog), (1, 0, 1));
     let mut east = Client::with(&topic, of("east", SubscriptionType::Shared), 10).await;
@@ -167,7 +170,7 @@ async fn what_waits_for_a_consumer_is_never_set_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_with_room_for_one_read_is_offered_what_that_read() {
+async fn budget_for_one_read_is_enough_to_deliver() {
     let (_rig, topic) = asking().await;
     publish(&topic, (0..50).map(|i| single(&format!("west {i}")))).await;
     const READ: usize = 1 << 20;
@@ -181,7 +184,7 @@ async fn a_connection_with_room_for_one_read_is_offered_what_that_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_acknowledges_after_all_has_acknowledged() {
+async fn ack_completes_a_message_rescheduled_on_redelivery() {
     for (kind, ack) in [
         (SubscriptionType::Shared, AckKind::Individual),
         (SubscriptionType::Exclusive, AckKind::Individual),
@@ -200,7 +203,7 @@ async fn who_acknowledges_after_all_has_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_beside_an_acknowledged_message_goes_on_waiting() {
+async fn waiting_message_keeps_waiting_when_its_batch_sibling_is_acked() {
     let rig = Rig::new().await;
     rig.broker.put_binding(binding("t", "test.Regions", OnFailure::Deliver)).await.unwrap();
     let topic = rig.topic("t").await;
@@ -219,7 +222,7 @@ async fn what_waits_beside_an_acknowledged_message_goes_on_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_in_pieces_goes_to_nobody_whom_its_first_is_not_for() {
+async fn chunks_go_only_to_a_consumer_that_the_first_chunk_is_accepted_for() {
     let (_rig, topic) = asking().await;
     let pieces = ["west|a 1/3", "west|a 2/3", "west|a 3/3"];
     let published = millis(std::time::SystemTime::now());
@@ -232,7 +235,7 @@ async fn a_message_in_pieces_goes_to_nobody_whom_its_first_is_not_for() {
     publish(&topic, [single("any 9")]).await;
     assert_eq!(east.read(1).await, ["any 9"]);
     let mut west = Client::with(&topic, of("west", SubscriptionType::Shared), 10).await;
-    // A client acknowledges once it has put them together.
+    // A client acknowledges the chunks once it has assembled the message.
     let whole = [west.next().await, west.next().await, west.next().await];
     assert_eq!(whole.each_ref().map(|delivery| texts(&delivery.entry).remove(0)), pieces);
     whole.iter().for_each(|delivery| done(&west, delivery));
@@ -240,14 +243,14 @@ async fn a_message_in_pieces_goes_to_nobody_whom_its_first_is_not_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_payload_in_pieces_is_seen_whole() {
+async fn filter_sees_the_assembled_payload_of_a_chunked_message() {
     let (rig, topic) = asking().await;
     let pieces = ["any|a 1/3", "any|a 2/3", "any|a 3/3"];
     let published = millis(std::time::SystemTime::now());
     let piece = |nth: usize| encode(b'P', published, &[pieces[nth]]);
     publish(&topic, [piece(0), single("any 8"), piece(1)]).await;
     let mut client = Client::with(&topic, of("west", SubscriptionType::Shared), 10).await;
-    assert_eq!(client.read(1).await, ["any 8"], "others go past what is still to come");
+    assert_eq!(client.read(1).await, ["any 8"], "an incomplete chunked message must not block others");
     publish(&topic, [single("any 9"), piece(2)]).await;
     let mut read = client.read(4).await;
     read.retain(|text| text != "any 9");
@@ -256,7 +259,7 @@ async fn a_payload_in_pieces_is_seen_whole() {
     let judged: Vec<String> = rig.judged.0.lock().iter().filter(|text| text.contains('|')).cloned().collect();
     assert_eq!(judged, [format!("{}>in west", pieces.join("+"))]);
 
-    // Where one consumer gets everything, what comes behind its last piece does so.
+    // With a single active consumer, entries after the last chunk are also delivered after it.
     drop(client);
     let mut client = Client::with(&topic, of("west", SubscriptionType::Exclusive), 100).await;
     for n in 0..20 {
@@ -267,16 +270,17 @@ async fn a_payload_in_pieces_is_seen_whole() {
         assert_eq!(client.read(4).await, expected.collect::<Vec<_>>());
     }
 
-    // One that its producer gave up is no message: it bears the policy.
+    // A chunked message that its producer abandoned cannot be evaluated, so the failure policy applies.
     publish(&topic, [encode(b'P', published - 3_700_000, &["any|b 1/2"]), single("any 10")]).await;
     assert_eq!(client.read(1).await, ["any 10"]);
     let stats = until(&topic, |stats| stats.filter.withheld_now == 1).await;
     assert!(stats.filter.last_failure.unwrap().contains("has not sent all of the message"));
 }
 
-/// Whoever gets a message is who the filter was asked about last, also while consumers come and go.
+/// A message goes to the consumer that it was last evaluated for, even while consumers connect and
+/// disconnect.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_verdict_is_about_who_gets_the_message() {
+async fn message_goes_to_the_consumer_it_was_evaluated_for() {
     for kind in [SubscriptionType::Failover, SubscriptionType::Shared, SubscriptionType::KeyShared] {
         let (rig, topic) = asking().await;
         publish(&topic, (0..400).map(|i| single(&format!("any {i}")))).await;
@@ -307,7 +311,7 @@ async fn a_verdict_is_about_who_gets_the_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn filters_read_what_is_said_of_a_subscription() {
+async fn filters_read_subscription_properties() {
     let (rig, topic) = asking().await;
     let known = |known: &str| BTreeMap::from([("known".to_owned(), known.to_owned())]);
     let options =
@@ -315,7 +319,7 @@ async fn filters_read_what_is_said_of_a_subscription() {
     let mut client = Client::with(&topic, options, 100).await;
     publish(&topic, [single("known 1")]).await;
     assert_eq!(client.read(1).await, ["known 1"]);
-    // Of one that is there a consumer says nothing.
+    // A consumer does not change the properties of an existing subscription.
     let other =
         ConsumerOptions { subscription_properties: known("no"), ..of("east", SubscriptionType::Shared) };
     let other = Client::with(&topic, other, 0).await;
@@ -338,11 +342,11 @@ async fn filters_read_what_is_said_of_a_subscription() {
     drop(topic);
     let rig = rig.restart().await;
     let said = rig.topic("t").await.subscription_properties("s").unwrap();
-    assert!(said.is_empty(), "they went with the one that had them");
+    assert!(said.is_empty(), "the properties must be deleted with their subscription");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_nobody_else_could_have_it_tries_count_but_not_those_for_newcomers() {
+async fn single_active_consumer_attempts_count_unless_caused_by_a_new_consumer() {
     let rig = Rig::with(3, 100).await;
     rig.broker.put_binding(binding("t", "test.Regions", OnFailure::Withhold)).await.unwrap();
     let topic = rig.topic("t").await;
@@ -360,9 +364,10 @@ async fn where_nobody_else_could_have_it_tries_count_but_not_those_for_newcomers
     }
 }
 
-/// The messages of a run are viewed at once, and offered one by one: each is judged for the consumer that then gets it.
+/// A run of unbatched entries shares one decoded view, but each message is evaluated separately for the
+/// consumer that receives it.
 #[tokio::test]
-async fn each_message_of_a_view_that_is_shared_has_its_own_offer() {
+async fn messages_of_a_shared_view_are_evaluated_per_consumer() {
     let rig = Rig::new().await;
     rig.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
     let topic = rig.topic("t").await;
@@ -372,7 +377,7 @@ async fn each_message_of_a_view_that_is_shared_has_its_own_offer() {
     for region in ["west", "east"] {
         clients.push((region, Client::with(&topic, of(region, SubscriptionType::Shared), 0).await));
     }
-    // On one thread, both have asked before anything is read.
+    // The runtime has one thread, so both consumers grant permits before anything is read.
     clients.iter().for_each(|(_, client)| client.consumer.flow(30));
     for (region, client) in &mut clients {
         for text in client.read(30).await {
@@ -383,13 +388,14 @@ async fn each_message_of_a_view_that_is_shared_has_its_own_offer() {
     let entries = core.log.lend(core.id, positions[0], 60, usize::MAX).unwrap();
     assert!(
         core.run(&entries.iter(), &[Field::Key]).is_some() && rig.open.times() == opened,
-        "they were a run"
+        "the entries must have been cached as one run"
     );
 }
 
-/// The batch nearly fills a call, which must not end before the run behind it does.
+/// The batch nearly fills a filter call. The call must still include the entire run of unbatched entries that
+/// follows it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_is_offered_whole_where_a_call_is_full_within_it() {
+async fn run_is_not_split_when_a_call_fills_up() {
     let rig = Rig::new().await;
     rig.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
     let topic = rig.topic("t").await;

@@ -1,4 +1,4 @@
-//! Batches of which a consumer gets only some messages: masking, rewriting, aliases, and seeking into them.
+//! Tests for partially delivered batches: masking, rewriting, alias ids and seeking into a batch.
 
 use weir_filter::OnFailure;
 
@@ -9,7 +9,7 @@ fn masked(kind: SubscriptionType) -> ConsumerOptions {
     ConsumerOptions { partial_batches: MASKED, ..options(kind) }
 }
 
-/// The slots of a delivery, and which of them its client shows.
+/// Returns the slots of a delivery and the indexes that the client passes to the application.
 fn slots(delivery: &Delivery) -> (Vec<String>, Option<Vec<u32>>) {
     (texts(&delivery.entry), delivery.left.as_deref().map(<[u32]>::to_vec))
 }
@@ -19,7 +19,7 @@ fn expected(texts: &[&str], shown: Option<&[u32]>) -> (Vec<String>, Option<Vec<u
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_consumer_of_a_subscription_gets_the_form_that_it_copes_with() {
+async fn each_consumer_receives_the_batch_format_it_supports() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let mut modern = Client::with(&topic, masked(SubscriptionType::Shared), 1).await;
     let mut old = Client::new(&topic, SubscriptionType::Shared, 1).await;
@@ -32,7 +32,7 @@ async fn each_consumer_of_a_subscription_gets_the_form_that_it_copes_with() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_messages_get_an_alias_that_survives_a_restart() {
+async fn rescheduled_messages_get_an_alias_that_survives_restart() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["a", "later", "b"])]).await[0];
     let mut client = Client::with(&topic, masked(SubscriptionType::Shared), 100).await;
@@ -63,7 +63,7 @@ async fn waiting_messages_get_an_alias_that_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_rewrite_only_unambiguous_indexes_count_even_without_the_filter() {
+async fn only_unambiguous_indexes_of_a_rewritten_batch_are_acked_after_unbinding() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["no", "a", "b", "c"])]).await[0];
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
@@ -75,23 +75,24 @@ async fn after_a_rewrite_only_unambiguous_indexes_count_even_without_the_filter(
     let topic = rig.topic("t").await;
     let mut client = Client::with(&topic, masked(SubscriptionType::Shared), 100).await;
     assert_eq!(slots(&client.next().await), expected(&["", "a", "b", "c", ""], Some(&[1, 2, 3])));
-    // Of [a, b, c] this acknowledges a; read as the producer's indexes it would complete c.
+    // In the rewritten batch [a, b, c], this acknowledges a. Read as the producer's indexes, it would
+    // acknowledge c.
     client.ack(position, Some(vec![1, 2])).await;
     assert_eq!(until(&topic, |_| true).await.msg_backlog, 3);
-    // The empty slot at the end shows that this one counts as the producer did.
+    // The padding slot at the end shows that this acknowledgement uses the producer's indexes.
     client.ack(position, Some(vec![0, 1, 2, 4])).await;
     client.consumer.redeliver(None);
     assert_eq!(client.read(1).await, ["a", "b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_of_an_alias_covers_what_was_published_and_sent_before_it() {
+async fn cumulative_ack_of_an_alias_covers_what_was_published_and_sent_earlier() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("bad"), batch(&["a", "later"]), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let sent = [client.next().await, client.next().await, client.next().await];
     let last = sent.iter().find(|delivery| texts(&delivery.entry) == ["later"]).unwrap();
-    // For some messages of a batch, clients name the id before it.
+    // To acknowledge part of a batch cumulatively, clients send the preceding id.
     client.ack_up_to(Position { entry: last.position.entry - 1, ..last.position }).await;
     assert_eq!(until(&topic, |_| true).await.msg_backlog, 4);
     client.ack_up_to(last.position).await;
@@ -100,7 +101,7 @@ async fn a_cumulative_acknowledgement_of_an_alias_covers_what_was_published_and_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seek_goes_to_a_message_of_a_batch() {
+async fn seek_targets_a_message_within_a_batch() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["a", "no", "b", "c"]), single("d")]).await[0];
     topic.create_subscription("s", Start::Earliest).await.unwrap();
@@ -111,7 +112,7 @@ async fn a_seek_goes_to_a_message_of_a_batch() {
         let mut client = Client::with(&topic, masked(SubscriptionType::Exclusive), 100).await;
         assert_eq!(shown(&client.next().await).0, first, "from {index}");
     }
-    // A client of rewritten batches skips by itself, so it gets all of the batch.
+    // A client that receives rewritten batches skips messages itself, so it receives the entire batch.
     Client::new(&topic, SubscriptionType::Exclusive, 0).await.consumer.seek(to(3)).await.unwrap();
     assert_eq!(Client::new(&topic, SubscriptionType::Exclusive, 100).await.read(1).await, ["a", "b", "c"]);
     topic.seek("s", to(2)).await.unwrap();
@@ -122,7 +123,7 @@ async fn a_seek_goes_to_a_message_of_a_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_message_has_the_index_that_its_consumer_sees() {
+async fn last_message_id_uses_the_consumers_batch_index() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["no", "a", "no", "b", "no"])]).await;
     for (options, end) in [(masked(SubscriptionType::Shared), 4), (options(SubscriptionType::Shared), 2)] {
@@ -132,7 +133,7 @@ async fn the_last_message_has_the_index_that_its_consumer_sees() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn masked_batches_that_a_reader_never_finishes_do_not_pile_up() {
+async fn unfinished_masked_batches_of_a_reader_are_bounded() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, (0..1500).map(|_| batch(&["no", "a"]))).await;
     let reader =
@@ -146,7 +147,7 @@ async fn masked_batches_that_a_reader_never_finishes_do_not_pile_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_of_a_redelivered_alias_covers_nothing_else() {
+async fn cumulative_ack_of_a_redelivered_alias_covers_nothing_else() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["a", "later"]), single("b"), single("c")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -158,9 +159,9 @@ async fn a_cumulative_acknowledgement_of_a_redelivered_alias_covers_nothing_else
     assert_eq!(client.read(2).await, ["b", "c"]);
 }
 
-/// The client has acknowledged "a" while the broker was down, and so drops "tomorrow".
+/// The client acknowledged "a" while the broker was down, and therefore drops "tomorrow".
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_may_drop_a_late_message_for_an_acknowledgement_that_never_arrived() {
+async fn late_message_stays_unacked_because_a_cumulative_ack_may_have_been_lost() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, ["tomorrow", "a"].map(single)).await;
     let mut client = Client::new(&topic, SubscriptionType::Failover, 100).await;
@@ -176,7 +177,7 @@ async fn a_client_may_drop_a_late_message_for_an_acknowledgement_that_never_arri
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partial_cumulative_acknowledgement_of_the_very_first_entry_stays_partial() {
+async fn partial_cumulative_ack_of_the_first_entry_stays_partial() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     topic.create_subscription("s", Start::Earliest).await.unwrap();
@@ -193,7 +194,7 @@ async fn a_partial_cumulative_acknowledgement_of_the_very_first_entry_stays_part
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_published_after_an_unbinding_is_never_rewritten() {
+async fn batches_published_after_unbinding_are_never_rewritten() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["no", "a"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;

@@ -1,4 +1,4 @@
-//! Non-persistent topics.
+//! Non-persistent topic tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use crate::*;
 const TOPIC: &str = "non-persistent://public/default/t";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_there_and_wants_it_gets_it_and_the_rest_is_counted() {
+async fn delivers_to_consumers_with_permits_and_counts_drops() {
     let rig = Rig::new().await;
     let topic = rig.topic(TOPIC).await;
     rig.bind(TOPIC, OnFailure::Discard).await;
     publish(&topic, [single("for nobody")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
-    // It has not said yet how much it takes: so much waits for it.
+    // The consumer has not granted permits yet, so these few messages are buffered for it.
     publish(&topic, [single("a"), single("no"), batch(&["b", "no b", "c"]), single("later")]).await;
     client.consumer.flow(4);
     assert_eq!(client.read(3).await, ["a", "b", "c", "later"]);
@@ -26,7 +26,7 @@ async fn who_is_there_and_wants_it_gets_it_and_the_rest_is_counted() {
     client.consumer.flow(10);
     publish(&topic, [single("d")]).await;
     assert_eq!(client.read(1).await, ["d"]);
-    // What was sent is done: it does not come again.
+    // Delivered messages count as acknowledged and are not redelivered.
     client.consumer.redeliver(None);
     publish(&topic, [single("e")]).await;
     assert_eq!(client.read(1).await, ["e"]);
@@ -43,7 +43,7 @@ async fn who_is_there_and_wants_it_gets_it_and_the_rest_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_consumer_had_not_been_sent_goes_to_the_next() {
+async fn unsent_messages_of_a_closed_consumer_go_to_the_next() {
     let rig = Rig::new().await;
     let topic = rig.topic(TOPIC).await;
     let first = Client::new(&topic, SubscriptionType::Shared, 10).await;
@@ -56,7 +56,7 @@ async fn what_one_consumer_had_not_been_sent_goes_to_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_came_by_use_goes_when_nobody_uses_it() {
+async fn auto_created_topic_is_removed_when_unused() {
     let rig = Rig::new().await;
     let made = TopicName::new("non-persistent://public/default/made").unwrap();
     rig.broker.create_topic(&made, Some(2), BTreeMap::new()).await.unwrap();
@@ -66,14 +66,14 @@ async fn a_topic_that_came_by_use_goes_when_nobody_uses_it() {
     for _ in 0..3 {
         rig.broker.forget_unused(&mut unused);
     }
-    assert!(rig.broker.info(&name).is_some(), "somebody uses it");
+    assert!(rig.broker.info(&name).is_some(), "the topic must stay while it is in use");
     drop(producer);
     rig.broker.forget_unused(&mut unused);
-    assert!(rig.broker.info(&name).is_some(), "its producer may come back");
+    assert!(rig.broker.info(&name).is_some(), "the topic must stay for one more pass, in case its producer reconnects");
     rig.broker.forget_unused(&mut unused);
     assert!(rig.broker.info(&name).is_none());
 
-    // Nor is it written down; what was made by hand is.
+    // An auto-created topic is not persisted; an explicitly created one is.
     rig.topic(TOPIC).await;
     let rig = rig.restart().await;
     assert!(rig.broker.info(&name).is_none());

@@ -1,5 +1,5 @@
-//! Messages that lie in several entries. The text of each is what the filter goes by, `|`, which message it is of, and
-//! which piece: `no|a 1/2`.
+//! Chunked message tests. Each chunk's text consists of the prefix that the filter reads, `|`, the message
+//! name and the chunk number: `no|a 1/2`.
 
 use bytes::Bytes;
 use weir_filter::OnFailure;
@@ -17,7 +17,7 @@ async fn next(client: &mut Client) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_consumer_gets_all_of_a_message() {
+async fn all_chunks_of_a_message_go_to_one_consumer() {
     const MESSAGES: usize = 30;
     const PIECES: usize = 4;
     let rig = Rig::new().await;
@@ -27,11 +27,11 @@ async fn one_consumer_gets_all_of_a_message() {
         let mut client = Client::new(&topic, SubscriptionType::Shared, 1000).await;
         let tell = tell.clone();
         tokio::spawn(async move {
-            // Until the test has seen all.
+            // Runs until the test drops the receiver.
             while tell.send((consumer, client.read(1).await.remove(0))).is_ok() {}
         });
     }
-    // As by producers that send at the same time: three messages are always under way.
+    // Interleave the chunks of three messages at a time, as concurrent producers would.
     let under_way = (0..MESSAGES).step_by(3).flat_map(|first| {
         (1..=PIECES).flat_map(move |nth| (first..first + 3).map(move |message| (message, nth)))
     });
@@ -41,7 +41,7 @@ async fn one_consumer_gets_all_of_a_message() {
         let (consumer, text) = told.recv().await.unwrap();
         got[consumer].push(text);
     }
-    assert!(got.iter().all(|texts| !texts.is_empty()), "they share: {got:?}");
+    assert!(got.iter().all(|texts| !texts.is_empty()), "every consumer must receive some messages: {got:?}");
     for message in 0..MESSAGES {
         let of_it = |texts: &Vec<String>| -> Vec<String> {
             texts.iter().filter(|text| text.starts_with(&format!("|{message} "))).cloned().collect()
@@ -53,7 +53,7 @@ async fn one_consumer_gets_all_of_a_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_piece_waits_for_the_consumer_of_the_first_and_others_go_past_it() {
+async fn chunk_waits_for_its_consumer_without_blocking_others() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let mut slow = Client::new(&topic, SubscriptionType::Shared, 1).await;
@@ -67,14 +67,14 @@ async fn a_piece_waits_for_the_consumer_of_the_first_and_others_go_past_it() {
     assert_eq!(next(&mut slow).await, "|a 2/3");
     slow.consumer.flow(1);
     assert_eq!(next(&mut slow).await, "|a 3/3");
-    // It has acknowledged none of them: all of it goes to the next one.
+    // The consumer acknowledged no chunk, so the entire message goes to the next consumer.
     drop(slow);
     assert_eq!(other.read(3).await, ["|a 1/3", "|a 2/3", "|a 3/3"]);
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_stays_where_it_began_although_its_key_has_another_owner() {
+async fn chunked_message_stays_with_its_consumer_when_the_key_moves() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let named = |name: &str, ranges: Option<KeyRanges>| ConsumerOptions {
@@ -101,20 +101,20 @@ async fn a_message_stays_where_it_began_although_its_key_has_another_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_said_of_the_first_piece_is_said_of_all() {
+async fn verdict_on_the_first_chunk_applies_to_all_chunks() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let pieces = ["no|a 1/3", "|b 1/2", "|a 2/3", "no|b 2/2", "|d 2/2", "later|c 1/2", "|a 3/3", "no|c 2/2"];
     publish(&topic, pieces.map(piece)).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    // Of `d` the first piece was never there.
+    // The first chunk of `d` was never published.
     assert_eq!(client.read(5).await, ["|b 1/2", "no|b 2/2", "|d 2/2", "later|c 1/2", "no|c 2/2"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
     let FilterStats { processed, accepted, rejected, rescheduled, .. } = stats.filter;
-    assert_eq!((processed, accepted, rejected, rescheduled), (5, 3, 1, 1), "a message counts once");
+    assert_eq!((processed, accepted, rejected, rescheduled), (5, 3, 1, 1), "a chunked message must count once");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn people_are_told_of_whole_messages() {
+async fn backlog_analysis_and_replay_handle_whole_messages() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let pieces = ["no|a 1/3", "|b 1/2", "|a 2/3", "no|b 2/2", "later|c 1/2", "|a 3/3", "no|c 2/2", "|d 2/2"];
     publish(&topic, pieces.map(piece)).await;
@@ -125,27 +125,28 @@ async fn people_are_told_of_whole_messages() {
     assert_eq!(of_entries, [3, 3, 2], "{found:?}");
     let mut replay = topic.replay(None, SeekTo::Earliest).await.unwrap();
     let replayed = replay.read().unwrap().unwrap();
-    assert_eq!((replayed.messages(), replay.unreadable()), (3, 0), "each message once, and none of `d`");
+    assert_eq!((replayed.messages(), replay.unreadable()), (3, 0), "each message must be replayed once, except the incomplete `d`");
 }
 
-/// A turn ends, or a chain pauses, between a message's first piece and its last one.
+/// A time slice ends, or the chain pauses, between a message's first and last chunk.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_last_piece_that_is_read_again_follows_all_the_same() {
+async fn last_chunk_follows_the_first_verdict_when_read_again() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
     let slow = (0..100).map(|n| single(&format!("slow{n}")));
     let (first, last) = (["|a 1/2", "no|b 1/2"].map(piece), ["no|a 2/2", "|b 2/2", "yes|c 1/1"].map(piece));
     publish(&topic, first.into_iter().chain(slow).chain(last)).await;
     let mut got = client.read(103).await;
-    // It comes as soon as all of its message is there.
-    let first = got.iter().position(|text| text == "|a 1/2").expect("it comes before the last one");
+    // The first chunk is delivered as soon as its message is complete.
+    let first = got.iter().position(|text| text == "|a 1/2").expect("the first chunk should be delivered before the last");
     got.remove(first);
     assert_eq!(got.split_off(100), ["no|a 2/2", "yes|c 1/1"]);
 }
 
-/// A producer without deduplication begins to count anew, and so repeats the names of its messages.
+/// A producer without deduplication restarts its sequence ids, and therefore reuses the names of its chunked
+/// messages.
 #[tokio::test(flavor = "multi_thread")]
-async fn another_message_of_the_same_name_is_judged_anew() {
+async fn message_that_reuses_a_name_is_evaluated_again() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     publish(&topic, ["no|a 1/3", "|a 1/2", "|a 2/2", "no|a 1/2", "|a 2/2", "|b 1/1"].map(piece)).await;
@@ -154,7 +155,7 @@ async fn another_message_of_the_same_name_is_judged_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_is_set_aside_as_a_whole() {
+async fn chunked_message_is_quarantined_as_a_whole() {
     let rig = Rig::with(1, 100).await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -165,9 +166,9 @@ async fn a_message_is_set_aside_as_a_whole() {
     assert_eq!(stats.msg_backlog, 0);
 }
 
-/// A client throws away a message whose pieces come minutes apart.
+/// A client discards a message whose chunks arrive minutes apart.
 #[tokio::test(flavor = "multi_thread")]
-async fn all_pieces_come_when_the_first_one_comes_before_its_time() {
+async fn all_chunks_are_delivered_when_the_first_is_delivered_early() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let pieces = ["tomorrow|a 1/3", "|a 2/3", "|a 3/3"];
     publish(&topic, pieces.map(piece)).await;

@@ -1,4 +1,4 @@
-//! Producers that want to be alone on their topic.
+//! Tests for exclusive producer access modes.
 
 use std::sync::Arc;
 
@@ -24,13 +24,13 @@ async fn admit(
 fn now(admitted: Result<Admitted, BrokerError>) -> Producer {
     match admitted.unwrap() {
         Admitted::Now(producer) => producer,
-        Admitted::Later(queued) => panic!("{} waits", queued.name()),
+        Admitted::Later(queued) => panic!("{} was queued instead of admitted", queued.name()),
     }
 }
 
 fn later(admitted: Result<Admitted, BrokerError>) -> Queued {
     match admitted.unwrap() {
-        Admitted::Now(producer) => panic!("{} does not wait", producer.name()),
+        Admitted::Now(producer) => panic!("{} was admitted instead of queued", producer.name()),
         Admitted::Later(queued) => queued,
     }
 }
@@ -48,7 +48,7 @@ fn is_busy<T>(result: Result<T, BrokerError>) {
 use AccessMode::{Exclusive, ExclusiveWithFencing, Shared, WaitForExclusive};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_is_alone_keeps_others_out() {
+async fn exclusive_producer_excludes_others() {
     let rig = Rig::new().await;
     let topic = topic(&rig).await;
     let first = now(admit(&topic, "first", Exclusive, None).await);
@@ -62,7 +62,7 @@ async fn one_that_is_alone_keeps_others_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_has_a_turn_after_all_others() {
+async fn waiting_producers_are_admitted_in_order_when_the_topic_is_free() {
     let rig = Rig::new().await;
     let topic = topic(&rig).await;
     let shared = now(admit(&topic, "shared", Shared, None).await);
@@ -82,7 +82,7 @@ async fn who_waits_has_a_turn_after_all_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_thrown_out_sends_nothing_more_and_does_not_come_back() {
+async fn fenced_producer_cannot_publish_or_reconnect() {
     let rig = Rig::new().await;
     let before = topic(&rig).await;
     let old = now(admit(&before, "old", Exclusive, None).await);
@@ -97,13 +97,13 @@ async fn who_is_thrown_out_sends_nothing_more_and_does_not_come_back() {
     new.publish(single("c"), 1).await.unwrap();
     drop((old, new, before));
 
-    // Nor after a restart, though nobody is there.
+    // The fenced producer is also rejected after a restart, even though the topic has no producer.
     let rig = rig.restart().await;
     let after = topic(&rig).await;
     is_fenced(admit(&after, "old", Exclusive, Some(0)).await);
     let new = now(admit(&after, "new", Exclusive, Some(1)).await);
     assert_eq!(new.epoch(), Some(1));
-    // Its connection is dead, and nobody knows yet.
+    // The producer reconnects before the broker has noticed that its old connection is dead.
     let again = now(admit(&after, "new", Exclusive, Some(1)).await);
     timeout(PATIENCE, new.closed()).await.unwrap();
     new.publish(single("d"), 1).await.unwrap_err();

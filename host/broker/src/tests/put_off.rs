@@ -1,13 +1,14 @@
-//! What lies beside a message that a filter puts off: the rest of its batch, its key, the end of the topic.
+//! Tests for the effect of a rescheduled message on the rest of its batch, on its key and on the last message
+//! id.
 
 use weir_filter::OnFailure;
 
 use super::rig::*;
 use crate::*;
 
-/// A key is the last character of an entry's first text.
+/// An entry's key is the last character of its first text.
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_a_key_goes_past_a_message_that_waits_in_a_batch() {
+async fn waiting_message_in_a_batch_blocks_later_messages_of_its_key() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let entries =
         [batch(&["0k", "later1k", "no", "2k"]), single("3k"), batch(&["sick4k", "5k"]), single("6k")];
@@ -19,7 +20,7 @@ async fn nothing_of_a_key_goes_past_a_message_that_waits_in_a_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_goes_on_when_what_held_it_up_is_set_aside() {
+async fn key_resumes_when_the_blocking_message_is_quarantined() {
     let rig = Rig::with(2, 100).await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -29,9 +30,9 @@ async fn a_key_goes_on_when_what_held_it_up_is_set_aside() {
     assert_eq!(until(&topic, |stats| stats.msg_backlog == 0).await.filter.quarantined_now, 1);
 }
 
-/// Or it would be a dead letter before its consumer has seen it.
+/// Otherwise the part could be dead-lettered before the consumer has seen it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_part_was_not_asked_for_again() {
+async fn later_part_does_not_inherit_the_redelivery_count() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["a", "later"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 1).await;
@@ -48,7 +49,7 @@ async fn last(client: &Client) -> Position {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_waits_does_not_make_a_rejected_one_the_last() {
+async fn waiting_message_does_not_make_a_filtered_out_one_the_last() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, ["tomorrow0", "a", "no0"].map(single)).await;
     let client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -58,7 +59,7 @@ async fn a_message_that_waits_does_not_make_a_rejected_one_the_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_message_lies_beyond_what_a_consumer_has_room_for() {
+async fn last_message_is_found_beyond_the_consumers_permits() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, (0..2000).map(|n| single(if n < 1990 { "a" } else { "no" }))).await;
     let client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
@@ -67,9 +68,9 @@ async fn the_last_message_lies_beyond_what_a_consumer_has_room_for() {
     assert_eq!(last(&client).await, positions[0]);
 }
 
-/// For a part of a batch, clients acknowledge up to the entry before it.
+/// To acknowledge part of a batch cumulatively, clients acknowledge up to the preceding entry.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_a_batch_behind_a_rejected_entry_spares_what_came_after_it() {
+async fn partial_ack_after_a_filtered_out_entry_excludes_later_deliveries() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, [single("tomorrow"), single("no"), batch(&["b", "c"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -81,14 +82,14 @@ async fn a_part_of_a_batch_behind_a_rejected_entry_spares_what_came_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_of_bad_messages_does_not_stop_a_filter_that_works() {
+async fn consecutive_bad_messages_do_not_stop_a_working_filter() {
     let rig = Rig::with(2, 100_000).await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
     publish(&topic, (0..1200).map(|n| single(&format!("bad{n}")))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let stats = until(&topic, |stats| stats.paused.is_some()).await;
-    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1200, 0), "it may be the filter that is bad");
+    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1200, 0), "nothing may be withheld while the filter itself may be at fault");
     publish(&topic, [single("a")]).await;
     assert_eq!(client.read(1).await, ["a"]);
     until(&topic, |stats| stats.filter.quarantined_now == 1200).await;

@@ -1,5 +1,5 @@
-//! Messages that were tried in vain too often: set aside, shown, let back in, dropped, and what a seek, a
-//! restart and the end of their subscription make of them.
+//! Quarantine tests: quarantining after too many attempts, listing, releasing and dropping, and the effects
+//! of seeks, restarts and subscription deletion.
 
 use std::sync::Arc;
 
@@ -32,14 +32,14 @@ async fn until_set_aside(topic: &Topic, n: u64) -> SubscriptionStats {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_so_many_tries_a_message_is_set_aside_and_the_backlog_goes_on() {
+async fn message_is_quarantined_after_max_attempts_and_the_cursor_advances() {
     let (rig, topic) = withholding(100).await;
     let sent = [single("a"), single("bad0"), batch(&["b", "bad1", "c"]), sealed(), single("d")];
     let positions = publish(&topic, sent).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     assert_eq!(client.read(3).await, ["a", "b", "c", "d"]);
     let stats = until_set_aside(&topic, 3).await;
-    assert_eq!(client.consumer.mark_delete(), positions.last().copied(), "nothing is held back");
+    assert_eq!(client.consumer.mark_delete(), positions.last().copied(), "quarantined messages must not hold back the cursor");
     assert_eq!((stats.filter.quarantined, stats.filter.withheld_now), (3, 0));
     assert_eq!(stats.filter.broke_withheld, 3);
     assert_eq!(rig.judged.times("bad0"), TRIES as usize);
@@ -68,21 +68,21 @@ async fn after_so_many_tries_a_message_is_set_aside_and_the_backlog_goes_on() {
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     publish(&topic, [single("e")]).await;
     assert_eq!(client.read(1).await, ["e"]);
-    assert_eq!(*rig.judged.0.lock(), ["e"], "nobody asks about what is set aside");
+    assert_eq!(*rig.judged.0.lock(), ["e"], "quarantined messages must not be evaluated");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn released_messages_are_judged_again_by_what_is_in_force() {
+async fn released_messages_are_evaluated_by_the_active_binding() {
     let (rig, topic) = withholding(100).await;
     rig.bind("t", OnFailure::Withhold).await;
     let positions = publish(&topic, [single("bad0"), batch(&["a", "bad1", "bad2"]), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     assert_eq!(client.read(2).await, ["a", "b"]);
     until_set_aside(&topic, 3).await;
-    // Nothing has changed: they come back here.
+    // The filter has not changed, so the messages are quarantined again.
     assert_eq!(topic.release("s", WhichQuarantined::All).await.unwrap(), 3);
     until_set_aside(&topic, 3).await;
-    assert_eq!(rig.judged.times("bad2"), 2 * TRIES as usize, "tried as often as before");
+    assert_eq!(rig.judged.times("bad2"), 2 * TRIES as usize, "a release must reset the attempt count");
     assert_eq!(rows(&topic).await.len(), 3);
 
     rig.bind("t", OnFailure::Deliver).await;
@@ -93,7 +93,7 @@ async fn released_messages_are_judged_again_by_what_is_in_force() {
     client.ack(positions[1], None).await;
     assert_eq!(client.consumer.mark_delete(), subscription::before(positions[1]));
     let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.msg_backlog, stats.filter.quarantined_now), (1, 2), "open, and not set aside");
+    assert_eq!((stats.msg_backlog, stats.filter.quarantined_now), (1, 2), "a released message must be in the backlog, not in the quarantine");
     client.ack(delivery.position, None).await;
     until_set_aside(&topic, 2).await;
     assert_eq!(client.consumer.mark_delete(), Some(positions[2]));
@@ -102,7 +102,7 @@ async fn released_messages_are_judged_again_by_what_is_in_force() {
     let unknown = WhichQuarantined::These(vec![(positions[0], None), (positions[2], None)]);
     let error = topic.release("s", unknown).await.unwrap_err();
     assert!(error.to_string().contains("is not in the quarantine of subscription s"), "{error}");
-    assert_eq!(rows(&topic).await.len(), 2, "one is not there, so nothing is done");
+    assert_eq!(rows(&topic).await.len(), 2, "nothing may be released if one id is unknown");
     assert!(matches!(
         topic.release("x", WhichQuarantined::All).await,
         Err(BrokerError::SubscriptionNotFound(_))
@@ -110,7 +110,7 @@ async fn released_messages_are_judged_again_by_what_is_in_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_released_and_not_read_survives_a_restart() {
+async fn released_unread_messages_survive_restart() {
     let (rig, topic) = withholding(100).await;
     let sent = [single("hole"), single("bad0"), batch(&["a", "bad1"]), single("bad2"), single("b")];
     let positions = publish(&topic, sent).await;
@@ -121,7 +121,7 @@ async fn what_is_released_and_not_read_survives_a_restart() {
     until_rows_are_written(&topic).await;
     drop((client, topic));
 
-    // Nothing has been read here: all that is known of them, the cursor says.
+    // No entry has been read since the restart, so the stats come from the cursor alone.
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     let stats = until(&topic, |_| true).await;
@@ -143,13 +143,13 @@ async fn what_is_released_and_not_read_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dropped_messages_are_acknowledged_for_good() {
+async fn dropped_messages_are_acked_permanently() {
     let (rig, topic) = withholding(100).await;
     let positions = publish(&topic, [single("bad0"), batch(&["bad1", "bad2"]), single("bad3")]).await;
     let client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     until_set_aside(&topic, 4).await;
     let batched = WhichQuarantined::These(vec![(positions[1], None)]);
-    assert_eq!(topic.drop_quarantined("s", batched).await.unwrap(), 2, "of an entry all");
+    assert_eq!(topic.drop_quarantined("s", batched).await.unwrap(), 2, "an id without an index must select the entire entry");
     assert_eq!(topic.drop_quarantined("s", WhichQuarantined::All).await.unwrap(), 2);
     assert_eq!(topic.drop_quarantined("s", WhichQuarantined::All).await.unwrap(), 0);
     until_set_aside(&topic, 0).await;
@@ -166,7 +166,7 @@ async fn dropped_messages_are_acknowledged_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seek_reopens_what_lies_behind_its_place_and_spares_the_rest() {
+async fn seek_releases_only_quarantined_messages_from_its_position_on() {
     let (rig, topic) = withholding(100).await;
     let sent = [single("bad0"), batch(&["a", "bad1"]), single("b"), single("bad2")];
     let positions = publish(&topic, sent).await;
@@ -176,10 +176,10 @@ async fn a_seek_reopens_what_lies_behind_its_place_and_spares_the_rest() {
     client.consumer.seek(SeekTo::Position(positions[1])).await.unwrap();
     rig.bind("t", OnFailure::Deliver).await;
     client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    assert_eq!(client.read(3).await, ["a", "bad1", "b", "bad2"], "they come by themselves");
+    assert_eq!(client.read(3).await, ["a", "bad1", "b", "bad2"], "the seek must redeliver them without a release");
     until_set_aside(&topic, 1).await;
-    assert_eq!(places(&topic).await, [(positions[0], 0)], "and are not there twice");
-    // Behind the last one: what is set aside waits for somebody's word all the same.
+    assert_eq!(places(&topic).await, [(positions[0], 0)], "redelivered messages must leave the quarantine");
+    // After a seek to the end, quarantined messages still wait for the operator.
     client.consumer.seek(SeekTo::Latest).await.unwrap();
     until_set_aside(&topic, 1).await;
     drop((client, topic));
@@ -189,7 +189,7 @@ async fn a_seek_reopens_what_lies_behind_its_place_and_spares_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_left_of_a_subscription_or_a_topic_that_goes() {
+async fn quarantine_is_deleted_with_its_subscription_or_topic() {
     let (rig, topic) = withholding(100).await;
     let set_aside = async |topic: &Arc<Topic>| {
         publish(topic, [single("bad0")]).await;
@@ -200,22 +200,22 @@ async fn nothing_is_left_of_a_subscription_or_a_topic_that_goes() {
     set_aside(&topic).await.consumer.unsubscribe(false).await.unwrap();
     assert!(matches!(topic.quarantined("s", None, 1).await, Err(BrokerError::SubscriptionNotFound(_))));
     topic.create_subscription("s", Start::Latest).await.unwrap();
-    assert_eq!(rows(&topic).await, [], "another one of that name");
+    assert_eq!(rows(&topic).await, [], "a new subscription with the same name must have an empty quarantine");
     drop(set_aside(&topic).await);
     let name = topic.name().clone();
     drop(topic);
     rig.broker.delete_topic(&name, true).await.unwrap();
     let topic = rig.topic("t").await;
     topic.create_subscription("s", Start::Latest).await.unwrap();
-    assert_eq!(rows(&topic).await, [], "another topic of that name");
+    assert_eq!(rows(&topic).await, [], "a new topic with the same name must have an empty quarantine");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_quarantine_pauses_delivery_at_the_cursor_and_says_so() {
+async fn full_quarantine_pauses_delivery_and_reports_the_reason() {
     let (rig, topic) = withholding(2).await;
     let positions = publish(&topic, ["bad0", "bad1", "bad2", "a"].map(single)).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    assert_eq!(client.read(1).await, ["a"], "it was read before it was full");
+    assert_eq!(client.read(1).await, ["a"], "the entry was read before the quarantine filled up");
     let full = until(&topic, |stats| stats.filter.quarantined_now == 2).await;
     assert_eq!(full.msg_backlog, 1);
     until(&topic, |stats| stats.filter.withheld_attempts > 3 * u64::from(TRIES)).await;
@@ -225,7 +225,7 @@ async fn a_full_quarantine_pauses_delivery_at_the_cursor_and_says_so() {
     assert!(reason.contains("the quarantine is full with 2 messages (broker.max-quarantined)"), "{reason}");
     assert_eq!((paused.msg_backlog, paused.filter.quarantined_now, paused.filter.withheld_now), (2, 2, 1));
     assert_eq!(rig.broker.figures().paused_subscriptions, 1);
-    // Room for one: the third is set aside at its next try, and delivery goes on.
+    // With one free slot, the third message is quarantined on its next attempt and delivery resumes.
     let first = WhichQuarantined::These(vec![(positions[0], None)]);
     assert_eq!(topic.drop_quarantined("s", first).await.unwrap(), 1);
     assert_eq!(client.read(1).await, ["b"]);
@@ -234,12 +234,12 @@ async fn a_full_quarantine_pauses_delivery_at_the_cursor_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn as_many_withheld_messages_as_may_be_pause_delivery_and_say_so() {
+async fn withheld_limit_pauses_delivery_and_reports_the_reason() {
     let rig = Rig::new().await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
     let most = rig.broker.options().max_withheld;
-    // Some that work among them: the filter itself is not to blame.
+    // Interleave messages that evaluate successfully, so that the circuit breaker stays closed.
     let sent = (0..most).flat_map(|n| [single(&format!("bad{n}")), single(&format!("no{n}"))]);
     publish(&topic, sent).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -248,7 +248,7 @@ async fn as_many_withheld_messages_as_may_be_pause_delivery_and_say_so() {
     let paused = until(&topic, |stats| stats.paused.is_some()).await;
     let reason = paused.paused.unwrap().reason;
     assert!(reason.contains(&format!("{most} messages are withheld, as many as may be")), "{reason}");
-    assert_eq!(paused.filter.quarantined_now, 0, "0 tries: nothing is ever set aside");
+    assert_eq!(paused.filter.quarantined_now, 0, "quarantine_after = 0 must disable the quarantine");
     rig.bind("t", OnFailure::Deliver).await;
     client.consumer.flow(10_000);
     let read = client.read(most + 1).await;
@@ -257,7 +257,7 @@ async fn as_many_withheld_messages_as_may_be_pause_delivery_and_say_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_that_goes_with_its_consumers_sets_nothing_aside() {
+async fn non_durable_subscription_quarantines_nothing() {
     let (rig, topic) = withholding(100).await;
     publish(&topic, ["bad0", "a"].map(single)).await;
     let fleeting = ConsumerOptions { durable: false, ..options(SubscriptionType::Exclusive) };
@@ -271,12 +271,12 @@ async fn a_subscription_that_goes_with_its_consumers_sets_nothing_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dozens_that_break_the_filter_again_do_not_make_it_rest() {
+async fn failures_on_retried_messages_do_not_open_the_breaker() {
     let (_rig, topic) = withholding(100).await;
     publish(&topic, [single("a")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
     assert_eq!(client.read(1).await, ["a"]);
-    // Together they are as many as what looks like a filter that breaks on everything; but there is nothing new.
+    // This many failures would be enough to open the circuit breaker, but the retries involve no new message.
     let bad: Vec<String> = (0..40).map(|n| format!("bad{n}")).collect();
     publish(&topic, [encode(b'B', 0, &bad)]).await;
     until_set_aside(&topic, 40).await;
@@ -287,7 +287,7 @@ async fn dozens_that_break_the_filter_again_do_not_make_it_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_rest_what_is_new_is_tried_before_what_broke_the_filter() {
+async fn open_breaker_probes_new_messages_before_failed_ones() {
     let (rig, topic) = withholding(100).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
     for batch in 0..3 {
@@ -295,7 +295,7 @@ async fn after_a_rest_what_is_new_is_tried_before_what_broke_the_filter() {
         let bad: Vec<String> = (0..12).map(|n| format!("bad{batch}.{n}")).collect();
         publish(&topic, [encode(b'B', 0, &bad)]).await;
         until(&topic, |stats| stats.filter.broke_withheld > before || stats.paused.is_some()).await;
-        // A change of another binding lets nobody forget.
+        // Changing another binding must not reset the circuit breaker.
         rig.bind("other", OnFailure::Withhold).await;
     }
     let paused = until(&topic, |stats| stats.paused.is_some()).await;
@@ -306,7 +306,7 @@ async fn after_a_rest_what_is_new_is_tried_before_what_broke_the_filter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acknowledgement_of_something_later_is_not_about_what_is_released() {
+async fn ack_of_a_later_entry_excludes_released_messages() {
     for restarted in [false, true] {
         let (mut rig, mut topic) = withholding(100).await;
         let sent = [single("hole"), single("bad0"), batch(&["a", "bad1"]), single("b")];
@@ -318,7 +318,7 @@ async fn an_acknowledgement_of_something_later_is_not_about_what_is_released() {
         assert_eq!(client.next().await.position, positions[3]);
         until(&topic, |stats| stats.filter.quarantined_now == 2).await;
         until_rows_are_written(&topic).await;
-        // Without a filter an acknowledgement is about all that it names.
+        // Without a filter, an acknowledgement would normally apply to everything that it covers.
         rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
         drop(client);
         if restarted {
@@ -326,7 +326,7 @@ async fn an_acknowledgement_of_something_later_is_not_about_what_is_released() {
             rig = rig.restart().await;
             topic = rig.topic("t").await;
         }
-        // Nothing is sent to it yet.
+        // The client has no permits, so nothing is delivered yet.
         let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
         let cumulative = async |client: &Client| {
             let ack = [Ack { position: positions[3], unacked: None, batch_size: None }];
@@ -345,7 +345,8 @@ async fn an_acknowledgement_of_something_later_is_not_about_what_is_released() {
             assert_eq!((stats.msg_backlog, stats.filter.quarantined_now), (2, 0));
         }
         client.consumer.flow(100);
-        // What a client had from before, nobody knows: a filter may have kept any of it back.
+        // After a restart, the broker does not know what the client received: a filter may have withheld any
+        // of it.
         let expected: &[&str] = if restarted { &["hole", "bad0", "bad1", "b"] } else { &["bad0", "bad1"] };
         assert_eq!(client.read(expected.len()).await, expected, "restarted: {restarted}");
         until(&topic, |stats| stats.msg_backlog == 0).await;

@@ -1,4 +1,4 @@
-//! Clients of filtered subscriptions that outlive a restart.
+//! Tests for clients of filtered subscriptions that outlive a broker restart.
 
 use weir_filter::OnFailure;
 
@@ -6,13 +6,13 @@ use super::rig::*;
 use crate::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_still_passes_over_what_lies_before_its_cumulative_acknowledgement() {
+async fn clients_last_cumulative_ack_is_remembered_across_restart() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, ["tomorrow", "a", "b"].map(single)).await;
     let mut client = Client::new(&topic, SubscriptionType::Failover, 1).await;
     assert_eq!(client.next().await.position, positions[1]);
     client.ack_up_to(positions[1]).await;
-    // That one of the same name goes says nothing of this one.
+    // Closing another consumer with the same name must not affect this one.
     Client::new(&topic, SubscriptionType::Failover, 0).await.consumer.end();
     client.ack(positions[1], None).await;
     drop((client, topic));
@@ -20,7 +20,7 @@ async fn a_client_still_passes_over_what_lies_before_its_cumulative_acknowledgem
     let topic = rig.topic("t").await;
     rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
     let mut last = positions[2];
-    // The second one has the same name, and is another one.
+    // The second consumer has the same name but is a different client.
     for backlog in [1, 0] {
         let mut client = Client::new(&topic, SubscriptionType::Exclusive, 2).await;
         assert_eq!([client.next().await.position, client.next().await.position], [positions[0], last]);
@@ -32,7 +32,7 @@ async fn a_client_still_passes_over_what_lies_before_its_cumulative_acknowledgem
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cumulative_acknowledgement_covers_all_where_nothing_was_kept_back() {
+async fn cumulative_ack_covers_everything_if_nothing_was_withheld() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, [single("a"), batch(&["b", "no"]), single("c"), single("d")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
@@ -48,7 +48,7 @@ async fn a_cumulative_acknowledgement_covers_all_where_nothing_was_kept_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn indexes_count_in_a_batch_that_nobody_can_have_had() {
+async fn index_acks_apply_to_a_batch_that_was_never_delivered_before() {
     let (rig, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, [batch(&["no", "a", "b"]), batch(&["no", "c", "d"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 1).await;
@@ -61,12 +61,12 @@ async fn indexes_count_in_a_batch_that_nobody_can_have_had() {
         client.ack(position, Some(vec![1])).await;
     }
     client.consumer.redeliver(None);
-    assert_eq!(client.read(2).await, ["a", "b", "d"], "the first one may have been meant in another shape");
+    assert_eq!(client.read(2).await, ["a", "b", "d"], "the first batch's ack may refer to a different batch format");
 }
 
-/// For a part of a batch, clients acknowledge up to the entry before it.
+/// To acknowledge part of a batch cumulatively, clients acknowledge up to the preceding entry.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_kept_back_after_a_restart_is_not_taken_for_sent_before_it() {
+async fn messages_withheld_after_restart_are_not_treated_as_sent_before_it() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     topic.create_subscription("s", Start::Earliest).await.unwrap();

@@ -1,13 +1,23 @@
-//! What the tests stand on: a broker in a folder, a protocol, a filter.
+//! Test harness: a broker in a temporary directory, a test entry format and a test filter.
 //!
-//! The protocol: a kind (`S` single, `D` delayed, `B` batch, `Z` packed, `P` a piece of a message, `X` sealed), the publish time as eight bytes, or when it is
-//! to be delivered, then each
-//! message as a length (four bytes, big-endian) and its text, which is its payload and its key. An entry of `huge` claims to unpack to 4 MiB.
-//! The filter goes by the text: `no…` is
-//! rejected, `later…` is rescheduled the first time it is judged, `never…` each time and at once, `tomorrow…` for a day,
-//! `bad…` breaks it
-//! always, `sick…` the first time, and `hang…` holds it until it is let go; `slow…` takes it its time, and only so many
-//! of them are through before the deadline of a call; everything else is accepted.
+//! An entry starts with its kind: `S` single, `D` delayed, `B` batch, `Z` compressed, `P` chunk or `X` sealed
+//! (unreadable). Eight bytes follow with the publish time, or the delivery time of a delayed entry. Each
+//! message is then a length (four bytes, big-endian) and a text, which is both its payload and its key. An
+//! entry with the text `huge` reports a decompressed size of 4 MiB.
+//!
+//! The filter `test.Words` decides by the prefix of the text:
+//!
+//! | Prefix | Result |
+//! | --- | --- |
+//! | `no` | Filtered out |
+//! | `later` | Rescheduled on the first evaluation |
+//! | `never` | Always rescheduled, without a delay |
+//! | `tomorrow` | Rescheduled by a day |
+//! | `bad` | Always fails |
+//! | `sick` | Fails on the first evaluation |
+//! | `hang` | Hangs until the test unblocks the filter |
+//! | `slow` | Takes `SLOW_EVALUATION_TIME`; a call with `SLOW_LIMIT` or more misses its deadline |
+//! | any other | Accepted |
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -28,18 +38,18 @@ use crate::budget::Budget;
 use crate::subscription::Steps;
 use crate::*;
 
-/// Far more than anything here takes: a test that waits so long has failed.
+/// Timeout for every wait. It is far longer than any step takes, so reaching it is a failure.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long it takes to judge `slow…`, and how many of them are too many for a call.
+/// Evaluation time of one `slow…` message, and the number of them at which a call misses its deadline.
 const SLOW: Duration = Duration::from_millis(10);
 const TOO_MANY: usize = 20;
 
-/// How long `later…` is put off, and the first pause of what is withheld.
+/// Reschedule delay of `later…` messages, and the initial backoff for withheld messages.
 const PAUSE_MILLIS: u32 = 20;
 pub(super) const PAUSE: Duration = Duration::from_millis(PAUSE_MILLIS as u64);
 
-/// Where ledgers are offloaded to, beside the store's files.
+/// Offload directory, within the store's directory.
 pub(super) const OBJECTS: &str = "objects";
 
 pub(super) const MASKED: PartialBatches = PartialBatches::Masked { counts_empty_slots: true };
@@ -79,7 +89,7 @@ pub(super) fn encode(kind: u8, time: u64, texts: &[impl AsRef<str>]) -> Bytes {
     entry.freeze()
 }
 
-/// The texts of an entry.
+/// Returns the texts of an entry.
 pub(super) fn texts(entry: &Bytes) -> Vec<String> {
     let mut rest = &entry[9..];
     let mut texts = Vec::new();
@@ -91,15 +101,15 @@ pub(super) fn texts(entry: &Bytes) -> Vec<String> {
     texts
 }
 
-/// The texts that a client shows of a delivery, and where each stands in what it was sent.
+/// Returns the texts that a client passes to the application, and their indexes in the delivered entry.
 pub(super) fn shown(delivery: &Delivery) -> (Vec<String>, Vec<u32>) {
     let all = (0..).zip(texts(&delivery.entry));
     let is_shown = |index: &u32| delivery.left.as_ref().is_none_or(|left| left.contains(index));
     all.filter(|(index, _)| is_shown(index)).map(|(index, text)| (text, index)).unzip()
 }
 
-/// How many entries are open at one time: now, and at most so far; and how often one was opened. And how often
-/// properties were looked for in one.
+/// Decoder counters. The first field holds the current, peak and total number of opened entries. The second
+/// counts property lookups.
 #[derive(Default)]
 pub(super) struct OpenNow(Mutex<(usize, usize, usize)>, pub Mutex<usize>);
 
@@ -161,7 +171,7 @@ impl EntryDecoder for Protocol {
         Ok(u64::from_be_bytes(entry[1..9].try_into().unwrap()))
     }
 
-    /// The text of a piece is `…|a 1/3`: the first of three pieces of `a`.
+    /// A chunk's text has the form `…|a 1/3`: the first of three chunks of message `a`.
     fn head(&self, entry: &Bytes) -> Head {
         let deliver_at = (entry[0] == b'D').then(|| u64::from_be_bytes(entry[1..9].try_into().unwrap()));
         let piece = (entry[0] == b'P').then(|| {
@@ -174,7 +184,7 @@ impl EntryDecoder for Protocol {
         Head { deliver_at, piece }
     }
 
-    /// A text `producer:7`, or `producer:7…` for a part of a message that is not the last.
+    /// Parses `producer:7`, or `producer:7…` for any chunk but the last.
     fn sequence(&self, entry: &Bytes) -> Option<(String, Sequence)> {
         let texts = texts(entry);
         let (producer, number) = texts.last()?.split_once(':')?;
@@ -182,7 +192,7 @@ impl EntryDecoder for Protocol {
         Some((producer.to_owned(), Sequence { last: number.parse().ok()?, is_whole }))
     }
 
-    /// The last byte of the first text.
+    /// Returns the last byte of the first text.
     fn key(&self, entry: &Bytes) -> KeyHash {
         texts(entry)[0].bytes().last().map_or(0, KeyHash::from)
     }
@@ -226,11 +236,11 @@ impl OpenedEntry for Opened {
     }
 }
 
-/// What has been judged, in the order in which it was.
+/// The evaluated texts, in evaluation order.
 #[derive(Default)]
 pub(super) struct Judged(pub Mutex<Vec<String>>, Gate);
 
-/// What holds a filter.
+/// Blocks the filter on `hang…` messages until it is opened.
 #[derive(Default)]
 struct Gate {
     is_open: Mutex<bool>,
@@ -238,7 +248,7 @@ struct Gate {
 }
 
 impl Judged {
-    /// Lets go of whatever is held, and holds nothing from now on.
+    /// Unblocks all hanging calls and stops further calls from hanging.
     pub(super) fn let_go(&self) {
         *self.1.is_open.lock() = true;
         self.1.opened.notify_all();
@@ -272,9 +282,9 @@ impl MessageFilter for Words {
         };
         let slow = rows.iter().map(text).filter(|text| text.starts_with("slow")).count();
         if slow >= TOO_MANY {
-            return Err(Broke { kind: BrokeKind::Deadline, reason: "too many at once".to_owned() });
+            return Err(Broke { kind: BrokeKind::Deadline, reason: "too many slow messages in one call".to_owned() });
         }
-        #[expect(clippy::disallowed_methods, reason = "it is what takes the time")]
+        #[expect(clippy::disallowed_methods, reason = "simulates a slow filter")]
         std::thread::sleep(SLOW * u32::try_from(slow).unwrap());
         for text in rows.iter().map(text) {
             self.judged.0.lock().push(text.to_owned());
@@ -302,7 +312,7 @@ impl MessageFilter for Words {
     }
 }
 
-/// A folder, which goes with its owner if it has one.
+/// A data directory, deleted on drop if `_owner` is set.
 pub(super) struct Folder {
     pub path: PathBuf,
     pub _owner: Option<TempDir>,
@@ -322,34 +332,35 @@ pub(super) struct Rig {
     pub judged: Arc<Judged>,
     pub open: Arc<OpenNow>,
     pub broker: Arc<Broker>,
-    // The store's folder, last: it goes when everything else is gone.
+    // Declared last, so that the directory is deleted after everything that uses it is dropped.
     pub folder: Folder,
 }
 
 impl Rig {
-    /// Where nothing is ever set aside.
+    /// Starts a broker with the quarantine disabled.
     pub(super) async fn new() -> Self {
         Self::with(0, 100_000).await
     }
 
-    /// Where messages are set aside after so many tries, and so many of them at most.
+    /// Starts a broker that quarantines a message after `quarantine_after` attempts, up to `max_quarantined`
+    /// messages.
     pub(super) async fn with(quarantine_after: u32, max_quarantined: usize) -> Self {
         Self::open(Folder::new(), quarantine_after, max_quarantined, Steps::none()).await
     }
 
-    /// Where a call that takes a second counts as one that does not come back.
+    /// Starts a broker that treats a filter call as hung after one second.
     pub(super) async fn impatient() -> Self {
         let workers = Workers::held_after(2, Duration::from_secs(1));
         Self::open_with(Folder::new(), 0, 100_000, Steps::none(), workers).await
     }
 
-    /// With one judging thread for all.
+    /// Starts a broker with a single filter worker.
     pub(super) async fn with_one_thread() -> Self {
         let workers = Workers::held_after(1, Duration::from_secs(3600));
         Self::open_with(Folder::new(), 0, 100_000, Steps::none(), workers).await
     }
 
-    /// Opens a folder, as soon as the process before has let go of it.
+    /// Starts a broker on `dir` as soon as the previous broker has released it.
     pub(super) async fn open(
         folder: Folder,
         quarantine_after: u32,
@@ -401,7 +412,7 @@ impl Rig {
         Self { extensions, bindings, index, judged, open, broker: broker.unwrap(), folder }
     }
 
-    /// As after `kill -9`: nothing is told that the end comes.
+    /// Restarts the broker without a graceful shutdown, as after `kill -9`.
     pub(super) async fn restart(self) -> Self {
         let Self { folder, broker, .. } = self;
         let (after, most) = (broker.options().quarantine_after, broker.options().max_quarantined);
@@ -418,7 +429,7 @@ impl Rig {
     }
 }
 
-/// A topic with the filter of the file's head.
+/// Creates the topic `t` with `test.Words` bound to its subscription `s`.
 pub(super) async fn filtered(on_failure: OnFailure) -> (Rig, Arc<Topic>) {
     let rig = Rig::new().await;
     rig.bind("t", on_failure).await;
@@ -436,12 +447,12 @@ pub(super) fn binding(topic: &str, class: &str, on_failure: OnFailure) -> Bindin
     }
 }
 
-/// The filter of the file's head.
+/// Creates the filter `test.Words`, described in the module comment.
 pub(super) fn words(judged: &Arc<Judged>) -> Builtin {
     words_in(Field::Payload, "test.Words", judged)
 }
 
-/// The same with another name, of any field that has a message's text.
+/// Creates the same filter under another class name, reading the text from `field`.
 fn words_in(field: Field, class: &str, judged: &Arc<Judged>) -> Builtin {
     let (judged, seen) = (Arc::clone(judged), Arc::default());
     Builtin::filter(ClassName::new(class).unwrap(), vec![field], move |_| {
@@ -459,10 +470,10 @@ async fn open_store(folder: &Path) -> Store {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, opening).await.expect("the folder is free again")
+    tokio::time::timeout(PATIENCE, opening).await.expect("the previous broker should release the directory")
 }
 
-/// Waits until `check` is true of the subscription `s`.
+/// Waits until the stats of subscription `s` satisfy `check`.
 pub(super) async fn until(topic: &Topic, check: impl Fn(&SubscriptionStats) -> bool) -> SubscriptionStats {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
@@ -470,17 +481,17 @@ pub(super) async fn until(topic: &Topic, check: impl Fn(&SubscriptionStats) -> b
         if check(&stats) {
             return stats;
         }
-        assert!(tokio::time::Instant::now() < deadline, "it never came to that: {stats:#?}");
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for the expected stats: {stats:#?}");
         tokio::task::yield_now().await;
     }
 }
 
-/// Waits until the disk has the rows of the subscription `s` as they are in memory.
+/// Waits until all quarantine rows of subscription `s` are persisted.
 pub(super) async fn until_rows_are_written(topic: &Topic) {
     let subscription = topic.subscription("s").unwrap();
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while !subscription.window.lock().unwritten_rows().is_empty() {
-        assert!(tokio::time::Instant::now() < deadline, "they are never written");
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for the quarantine rows to be persisted");
         tokio::task::yield_now().await;
     }
 }
@@ -496,12 +507,12 @@ pub(super) async fn publish(topic: &Arc<Topic>, entries: impl IntoIterator<Item 
         .collect();
     let mut positions = Vec::new();
     for one in appended {
-        positions.push(one.await.unwrap().position.expect("it is new"));
+        positions.push(one.await.unwrap().position.expect("the entry should not be a duplicate"));
     }
     positions
 }
 
-/// The options of a consumer with a connection of its own, which has all the room it wants.
+/// Returns the options of a consumer on its own connection, with an unlimited delivery budget.
 pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
     ConsumerOptions {
         subscription: "s".to_owned(),
@@ -523,7 +534,7 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
     }
 }
 
-/// A client: a consumer with its deliveries.
+/// A consumer and its stream of deliveries.
 pub(super) struct Client {
     pub consumer: Consumer,
     pub deliveries: Deliveries,
@@ -544,10 +555,10 @@ impl Client {
 
     pub(super) async fn next(&mut self) -> Delivery {
         let next = tokio::time::timeout(PATIENCE, self.deliveries.next()).await;
-        next.expect("something is delivered").expect("the consumer is open")
+        next.expect("a delivery should arrive").expect("the consumer should be open")
     }
 
-    /// The texts of the next `n` deliveries, each acknowledged whole.
+    /// Reads `n` deliveries, acknowledges each in full and returns their texts.
     pub(super) async fn read(&mut self, n: usize) -> Vec<String> {
         let (mut read, mut written) = (Vec::new(), Vec::new());
         for _ in 0..n {

@@ -1,4 +1,4 @@
-//! Schemas of topics: versions, who may bring one, deletion, and what is there after a restart.
+//! Topic schema tests: versions, which clients may add a schema, deletion, and persistence across a restart.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ fn is_incompatible<T: std::fmt::Debug>(result: Result<T, BrokerError>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_schema_has_a_version_for_ever() {
+async fn schema_versions_are_stable_and_not_reused() {
     let rig = Rig::new().await;
     rig.broker.create_topic(&name("t"), Some(2), BTreeMap::new()).await.unwrap();
     let topic = rig.broker.topic(&name("t-partition-1"), false).await.unwrap();
@@ -52,7 +52,8 @@ async fn each_schema_has_a_version_for_ever() {
         schemas.iter().map(|known| &known.schema).collect::<Vec<_>>(),
         [&record(AMOUNT), &record(OPTIONAL)]
     );
-    // A deletion takes a number, so that a client that knows one is never given another schema for it.
+    // A deletion consumes a version number, so a version that a client knows never refers to a different
+    // schema.
     assert_eq!(rig.broker.delete_schemas(&name("t")).await.unwrap(), 2);
     assert_eq!(versions(&rig, "t").await, [0; 0]);
     assert_eq!(rig.broker.add_schema(&name("t"), text()).await.unwrap(), 3);
@@ -63,7 +64,7 @@ async fn each_schema_has_a_version_for_ever() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_go_with_their_topic() {
+async fn schemas_are_deleted_with_their_topic() {
     let rig = Rig::new().await;
     let add = async |topic: &str| {
         rig.broker.topic(&name(topic), true).await.unwrap().add_schema(text()).await.unwrap();
@@ -72,14 +73,14 @@ async fn they_go_with_their_topic() {
         add(topic).await;
     }
     rig.broker.delete_topic(&name("t"), false).await.unwrap();
-    assert_eq!(versions(&rig, "t").await, [0], "one of the other domain has it, too");
+    assert_eq!(versions(&rig, "t").await, [0], "the non-persistent topic of the same name still uses the schema");
     rig.broker.delete_topic(&name("non-persistent://public/default/t"), false).await.unwrap();
     assert_eq!(versions(&rig, "t").await, [0; 0]);
     assert_eq!(versions(&rig, "t2").await, [0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_brings_one_only_where_nobody_is() {
+async fn consumer_adds_a_schema_only_to_an_unused_topic() {
     let rig = Rig::new().await;
     let idle = rig.broker.topic(&name("idle"), true).await.unwrap();
     let any = ConsumerOptions { any_schema: true, ..options(SubscriptionType::Shared) };
@@ -88,7 +89,7 @@ async fn a_consumer_brings_one_only_where_nobody_is() {
     assert_eq!(versions(&rig, "idle").await, [0; 0]);
     idle.check_schema(record(OPTIONAL)).await.unwrap();
     assert_eq!(versions(&rig, "idle").await, [0]);
-    // It reads what is there, and that is all that is asked of it.
+    // The consumer's schema only has to be able to read the existing one; it is not stored.
     idle.check_schema(record(AMOUNT)).await.unwrap();
     assert_eq!(versions(&rig, "idle").await, [0]);
     is_incompatible(idle.check_schema(text()).await);
@@ -105,7 +106,7 @@ async fn a_consumer_brings_one_only_where_nobody_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_says_how_strictly_they_are_compared() {
+async fn namespace_policy_sets_the_compatibility_strategy() {
     let rig = Rig::new().await;
     let add = async |schema| rig.broker.add_schema(&name("t"), schema).await;
     let of = PolicyOf::Namespace(name("t").namespace());
@@ -123,7 +124,7 @@ async fn a_namespace_says_how_strictly_they_are_compared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_may_bring_is_bounded() {
+async fn schema_size_is_limited() {
     let rig = Rig::new().await;
     let doc = "x".repeat(MAX_DEFINITION);
     let large = record(&format!(r#"{{"name":"a","type":"int","doc":"{doc}"}}"#));

@@ -1,6 +1,6 @@
-//! Any interleaving of publishing, changes of policy, releases, drops, seeks and restarts, these at any moment:
-//! in the end each message is set aside, or acknowledged, rejected or dropped, and never two of these; and each
-//! was delivered as often as there was a reason to.
+//! Model test of the quarantine. It interleaves publishing, failure policy changes, releases, drops and
+//! seeks, with restarts at any point. Each message must end up in exactly one state (quarantined,
+//! acknowledged, filtered out or dropped) and be delivered exactly the expected number of times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,26 +12,26 @@ use weir_filter::OnFailure;
 use super::rig::*;
 use crate::*;
 
-/// A message that breaks the filter the first time only is not tried in vain so often.
+/// Two attempts, so that a message that fails only once is not quarantined.
 const TRIES: u32 = 2;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// One entry; each message is named after what the filter makes of it.
+    /// Publishes one batch or several single entries. Each message's name determines its verdict.
     Publish {
         batched: bool,
         messages: Vec<&'static str>,
     },
-    /// What becomes of those that break it.
+    /// Sets the failure policy: `deliver` if true, otherwise `withhold`.
     Bind(bool),
-    /// Of those that are set aside those at which the bits are set.
+    /// Releases the quarantined messages selected by the bits.
     Release(u8),
     ReleaseAll,
     Drop(u8),
     Seek,
-    /// All that comes is acknowledged, until nothing is left; then everything is looked at.
+    /// Acknowledges deliveries until the backlog is empty, then checks the invariants.
     Settle,
-    /// The process is killed and started again.
+    /// Kills and restarts the broker.
     Restart,
 }
 
@@ -59,15 +59,15 @@ struct World {
     kind: SubscriptionType,
     policy: OnFailure,
     names: BTreeMap<(Position, u32), String>,
-    /// Those that are to be judged, and what is known of them is no more than that.
+    /// Messages that are waiting for evaluation.
     open: BTreeSet<String>,
     aside: BTreeSet<String>,
-    /// How often each is to be delivered, and was.
+    /// Expected and actual delivery count of each message.
     owed: BTreeMap<String, usize>,
     delivered: BTreeMap<String, usize>,
-    /// How often delivery paused, since the filter had broken on everything.
+    /// Number of times that delivery paused because the circuit breaker opened.
     n_pauses: usize,
-    /// Some of what is open is read anew, and not only released.
+    /// Whether some pending messages are read from the log, as opposed to released from the quarantine.
     has_news: bool,
 }
 
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// What becomes of all that is open, under the policy in force.
+    /// Computes the expected outcome of all pending messages under the current failure policy.
     fn judge(&mut self) {
         for name in std::mem::take(&mut self.open) {
             match name.trim_end_matches(|c: char| c.is_ascii_digit()) {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Acknowledges all that comes until nothing is left.
+    /// Acknowledges deliveries until the backlog is empty.
     async fn settle(&mut self) {
         if self.client.is_none() {
             self.client = Some(Client::new(&self.topic, self.kind, 1_000_000).await);
@@ -142,12 +142,13 @@ impl World {
             if stats.msg_backlog == 0 && stats.unacked_messages == 0 {
                 break;
             }
-            // By bad messages alone nobody can tell it from a bad filter. One good message must do.
+            // If all messages are bad, the broker cannot tell them from a faulty filter. One good message
+            // must close the circuit breaker.
             let rests = stats.paused.as_ref().is_some_and(|it| it.reason.contains("breaks on every message"));
             if rests && self.n_pauses == n_pauses {
                 let breaks = |name: &&String| name.starts_with("bad") || name.starts_with("sick");
                 let n_broke = self.rig.judged.0.lock().iter().filter(breaks).count();
-                assert!(self.has_news && n_broke >= 32, "it pauses without a reason: {stats:#?}");
+                assert!(self.has_news && n_broke >= 32, "the circuit breaker opened without cause: {stats:#?}");
                 self.n_pauses += 1;
                 self.publish(false, &["yes"]).await;
                 self.judge();
@@ -159,7 +160,7 @@ impl World {
     }
 
     async fn check(&self) {
-        assert_eq!(self.delivered, self.owed, "as often as there was a reason to");
+        assert_eq!(self.delivered, self.owed, "delivery counts must match the model");
         let rows = self.topic.quarantined("s", None, usize::MAX).await.unwrap();
         let found: BTreeSet<String> =
             rows.iter().map(|one| self.names[&(one.place.position, one.place.index)].clone()).collect();
@@ -168,7 +169,8 @@ impl World {
         assert_eq!(stats.filter.quarantined_now, self.aside.len() as u64);
     }
 
-    /// Those of what is set aside at which the bits are set, and their names. What is open now may be by then.
+    /// Returns the quarantined messages selected by `bits`, and their names. Settle first: pending messages
+    /// may still be quarantined.
     async fn chosen(&mut self, bits: u8) -> (WhichQuarantined, Vec<String>) {
         let rows = self.topic.quarantined("s", None, usize::MAX).await.unwrap();
         let chosen = rows.iter().enumerate().filter(|(n, _)| bits >> (n % 8) & 1 == 1);
@@ -183,8 +185,9 @@ impl World {
             Step::Publish { batched, messages } => self.publish(batched, &messages).await,
             Step::Settle => self.settle().await,
             Step::Bind(deliver) => {
-                // What is open is judged by one of them or the other: nobody could say by which. Nor of what a kill
-                // opens again, since it was not written down that it is set aside.
+                // Settle first, or it would be undefined which policy applies to pending messages. The same
+                // goes for messages that a crash makes pending again because their quarantine rows were not
+                // yet persisted.
                 self.settle().await;
                 until_rows_are_written(&self.topic).await;
                 self.policy = if deliver { OnFailure::Deliver } else { OnFailure::Withhold };
@@ -227,7 +230,7 @@ impl World {
     }
 }
 
-/// Gives back how often delivery paused.
+/// Runs the steps and returns the number of times that delivery paused.
 async fn play(kind: SubscriptionType, steps: Vec<Step>) -> usize {
     let mut world = World::new(kind).await;
     for step in steps {
@@ -243,12 +246,12 @@ fn four_bad_ones_and_ten_times(step: Step) -> Vec<Step> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_released_and_breaks_again_pauses_nothing() {
+async fn released_messages_that_fail_again_do_not_pause_delivery() {
     assert_eq!(play(SubscriptionType::Exclusive, four_bad_ones_and_ten_times(Step::ReleaseAll)).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_for_nothing_but_bad_messages_ends_with_a_good_one() {
+async fn pause_caused_by_bad_messages_ends_with_a_good_one() {
     assert_eq!(play(SubscriptionType::Exclusive, four_bad_ones_and_ten_times(Step::Seek)).await, 1);
 }
 
@@ -256,7 +259,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_message_is_set_aside_or_done_and_never_both(shared in any::<bool>(), steps in steps()) {
+    fn each_message_is_quarantined_or_completed_but_never_both(shared in any::<bool>(), steps in steps()) {
         let kind = if shared { SubscriptionType::Shared } else { SubscriptionType::Exclusive };
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
         runtime.block_on(play(kind, steps));

@@ -1,6 +1,9 @@
-//! Any interleaving of consumers that come, read, acknowledge, ask again and go, on subscriptions that several share:
-//! nothing is lost, nothing is at two of them at a time, nothing comes again after its acknowledgement; and each key, or
-//! on a failover subscription everything, is seen in order, by one at a time.
+//! Model test of subscriptions with several consumers. It interleaves connecting, reading, acknowledging,
+//! requesting redelivery and disconnecting.
+//!
+//! No message may be lost, be outstanding at two consumers at once, or be redelivered after its
+//! acknowledgement. Each key (on a failover subscription, the entire topic) must be delivered in order to one
+//! consumer at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,19 +17,19 @@ use crate::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Entries of one message, each named after what the filter makes of it, with a key.
+    /// Publishes single-message entries, each given as the prefix that determines its verdict and a key.
     Publish(Vec<(&'static str, char)>),
-    /// A consumer comes, and has room for so many.
+    /// A consumer connects with this many permits.
     Come { permits: u32 },
-    /// One goes, with what it has.
+    /// A consumer disconnects without acknowledging its outstanding entries.
     Go { who: usize },
-    /// One reads whatever comes at once, at most so many entries, and makes room for as many.
+    /// A consumer reads up to `n` available entries and grants one permit for each.
     Read { who: usize, n: usize },
-    /// One acknowledges one of the entries that it has.
+    /// A consumer acknowledges one of its outstanding entries.
     Acknowledge { who: usize, which: usize },
-    /// One asks for an entry that it has again, or for all.
+    /// A consumer requests redelivery of one outstanding entry, or of all.
     AskAgain { who: usize, which: Option<usize> },
-    /// The process is killed and started again.
+    /// Kills and restarts the broker.
     Restart,
 }
 
@@ -46,11 +49,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-/// A consumer, and what it has.
+/// A consumer and its outstanding entries.
 struct Holder {
     client: Client,
     has: BTreeMap<Position, char>,
-    /// What it asked for again: what came meanwhile may be read before.
+    /// Entries whose redelivery was requested. Entries that were already queued may arrive before them.
     again: BTreeSet<Position>,
 }
 
@@ -59,9 +62,10 @@ struct World {
     topic: Arc<Topic>,
     kind: SubscriptionType,
     published: usize,
-    /// Not rejected by the filter, not acknowledged; with their keys.
+    /// Entries that are neither filtered out nor acknowledged, with their keys.
     owed: BTreeMap<Position, char>,
-    /// What the filter puts off, or breaks on: on a failover subscription others go past it.
+    /// Entries that the filter reschedules or fails on. On a failover subscription, later entries may
+    /// overtake them.
     put_off: BTreeSet<Position>,
     holders: Vec<Holder>,
 }
@@ -87,24 +91,24 @@ impl World {
         self.holders.push(Holder { client, has: BTreeMap::new(), again: BTreeSet::new() });
     }
 
-    /// One reads the next, if there is one soon.
+    /// Reads a consumer's next delivery. Returns false if none arrives within a short timeout.
     async fn read(&mut self, who: usize) -> bool {
         let soon = Duration::from_millis(2);
-        // What comes within that time depends on the machine; what is true of it does not.
+        // Which deliveries arrive in time depends on the machine; the invariants do not.
         let next = tokio::time::timeout(soon, self.holders[who].client.deliveries.next()).await;
         let Ok(delivery) = next else { return false };
-        let delivery = delivery.expect("nobody closes it");
+        let delivery = delivery.expect("the consumer should stay open");
         let (at, text) = (delivery.position, texts(&delivery.entry).remove(0));
-        let key = *self.owed.get(&at).unwrap_or_else(|| panic!("{text} is rejected or acknowledged"));
+        let key = *self.owed.get(&at).unwrap_or_else(|| panic!("{text} was delivered although it is filtered out or acknowledged"));
         let in_line = |other: char| match self.kind {
             SubscriptionType::Shared => false,
             SubscriptionType::KeyShared => other == key,
             SubscriptionType::Exclusive | SubscriptionType::Failover => true,
         };
         for (other, holder) in self.holders.iter().enumerate() {
-            assert!(!holder.has.contains_key(&at), "{text} is at {other} and comes to {who}");
+            assert!(!holder.has.contains_key(&at), "{text} was delivered to {who} while outstanding at {other}");
             let of_line = holder.has.values().find(|key| in_line(**key));
-            assert!(other == who || of_line.is_none(), "{text} comes to {who} while {other} has its line");
+            assert!(other == who || of_line.is_none(), "{text} was delivered to {who} while {other} holds an entry that is ordered with it");
         }
         let holder = &mut self.holders[who];
         holder.again.remove(&at);
@@ -116,7 +120,7 @@ impl World {
                 && !holder.again.contains(earlier)
                 && !may_be_passed(earlier)
         });
-        assert_eq!(passed, None, "{text} comes before what lies before it");
+        assert_eq!(passed, None, "{text} overtook an earlier entry");
         holder.has.insert(at, key);
         holder.client.consumer.flow(1);
         true
@@ -173,16 +177,16 @@ impl World {
                 }
             }
             Step::AskAgain { who, which } => self.ask_again(who % n, which),
-            Step::Restart => unreachable!("the world ends with it"),
+            Step::Restart => unreachable!("the caller handles restarts"),
         }
     }
 
-    /// Everything that is owed comes, and then nothing is left.
+    /// Checks that all remaining entries are delivered and that the backlog is then empty.
     async fn finish(mut self) {
         self.come(1000).await;
         let deadline = tokio::time::Instant::now() + PATIENCE;
         while !self.owed.is_empty() {
-            assert!(tokio::time::Instant::now() < deadline, "these never come: {:?}", self.owed);
+            assert!(tokio::time::Instant::now() < deadline, "these entries were never delivered: {:?}", self.owed);
             for who in 0..self.holders.len() {
                 while let Some(at) = self.holders[who].has.keys().next().copied() {
                     self.acknowledge(who, at).await;
@@ -220,7 +224,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
-    fn several_share_and_nothing_is_lost_twice_or_out_of_turn(
+    fn multiple_consumers_see_no_loss_duplication_or_reordering(
         kind in prop::sample::select(KINDS),
         steps in steps(),
     ) {

@@ -1,4 +1,5 @@
-//! What connections may hold in memory: one that does not read holds its part and stops nobody else.
+//! Delivery budget tests: a connection that does not read uses only its own share of memory and blocks no
+//! other connection.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use super::rig::*;
 use crate::budget::Budget;
 use crate::*;
 
-/// What a read costs at most.
+/// Maximum size of one read, in bytes.
 const READ: usize = 1 << 20;
 
 const ENTRY: usize = 100 << 10;
@@ -15,7 +16,7 @@ fn large(n: usize) -> Vec<bytes::Bytes> {
     (0..n).map(|i| single(&format!("{}{i}", "0".repeat(ENTRY)))).collect()
 }
 
-/// A consumer of a subscription, on a connection.
+/// Subscribes a consumer on the connection that owns `share`.
 async fn on(topic: &Arc<Topic>, share: &Share, subscription: &str, kind: SubscriptionType) -> Client {
     let subscription = subscription.to_owned();
     Client::with(topic, ConsumerOptions { subscription, share: share.clone(), ..options(kind) }, 0).await
@@ -26,7 +27,7 @@ fn number(delivery: &Delivery) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_takes_nothing_stops_no_other_consumer_of_its_subscription() {
+async fn stalled_connection_does_not_block_other_consumers() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, large(60)).await;
@@ -37,22 +38,22 @@ async fn a_connection_that_takes_nothing_stops_no_other_consumer_of_its_subscrip
     stuck.consumer.flow(1_000);
     let stats = until(&topic, |stats| stats.unacked_messages > 0).await;
     let kept = usize::try_from(stats.unacked_messages).unwrap();
-    assert!(kept <= READ / ENTRY, "{kept} entries are in its queue");
+    assert!(kept <= READ / ENTRY, "{kept} entries are queued for the stalled consumer");
     client.consumer.flow(1_000);
     let mut numbers = Vec::new();
-    // It is not known what the first one has got by now; at least so many are left.
+    // The stalled consumer's queue may have grown since, but at least this many entries remain.
     while numbers.len() < 60 - READ / ENTRY {
         let delivery = client.next().await;
         numbers.push(number(&delivery));
         assert!(budget.held() <= 2 * READ);
     }
-    // What it had comes to the other one.
+    // The stalled consumer's entries go to the other consumer.
     drop(stuck);
     while numbers.len() < 60 {
         numbers.push(number(&client.next().await));
     }
     numbers.sort_unstable();
-    assert_eq!(numbers, (0..60).collect::<Vec<_>>(), "each once");
+    assert_eq!(numbers, (0..60).collect::<Vec<_>>(), "each entry must be delivered once");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +67,8 @@ async fn consumers_of_one_connection_do_not_starve_each_other() {
     for subscription in ["a", "b", "c", "d", "e"] {
         clients.push(on(&topic, &share, subscription, SubscriptionType::Exclusive).await);
     }
-    // Each read brings more than one permit lets out: what is left over must not fill the connection's share.
+    // Each read returns more entries than one permit allows. The remainder must not fill the connection's
+    // share.
     for round in 0..30 {
         for client in &mut clients {
             client.consumer.flow(1);
@@ -76,10 +78,10 @@ async fn consumers_of_one_connection_do_not_starve_each_other() {
         }
     }
     drop(clients);
-    // What the dispatching tasks still hold comes back when they have done.
+    // The dispatcher tasks release their remaining memory when they finish.
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while budget.held() > 0 {
-        assert!(tokio::time::Instant::now() < deadline, "{} bytes are held for nobody", budget.held());
+        assert!(tokio::time::Instant::now() < deadline, "{} bytes of the budget were not released", budget.held());
         tokio::task::yield_now().await;
     }
 }

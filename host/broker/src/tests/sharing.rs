@@ -1,5 +1,5 @@
-//! Subscriptions of which one consumer gets everything, and those that share by key. The key of an entry is its last
-//! character.
+//! Tests for failover and key-shared subscriptions, consumer priorities and delayed delivery. An entry's key
+//! is its last character.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ fn named(name: &str, kind: SubscriptionType) -> ConsumerOptions {
     ConsumerOptions { consumer_name: name.to_owned(), ..options(kind) }
 }
 
-/// Entries of which each key has every tenth: `0`, `1`, … `9`, `10`, …
+/// Returns numbered entries. The key is the last digit, so every tenth entry has the same key.
 fn numbered(range: std::ops::Range<usize>) -> Vec<bytes::Bytes> {
     range.map(|i| single(&i.to_string())).collect()
 }
@@ -23,7 +23,7 @@ fn texts_of(deliveries: &[Delivery]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_consumer_gets_everything_until_it_goes() {
+async fn failover_delivers_to_the_active_consumer_until_it_leaves() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let failover = |name| named(name, SubscriptionType::Failover);
@@ -36,12 +36,13 @@ async fn one_consumer_gets_everything_until_it_goes() {
     assert_eq!(texts(&first.next().await.entry), ["2"]);
     assert_eq!(topic.stats().await.unwrap().subscriptions["s"].active_consumer_name.as_deref(), Some("b"));
 
-    // What it has not acknowledged goes to the next, and in order.
+    // Its unacknowledged entries go to the next consumer, in order.
     drop(first);
     assert_eq!(active(&second), Some(true));
     assert_eq!(second.read(3).await, ["2", "3", "4"]);
 
-    // A better one takes over while the other stays; what that has it may acknowledge no more.
+    // A higher-priority consumer takes over while the previous one stays connected. The previous one can no
+    // longer acknowledge its entries.
     publish(&topic, numbered(5..7)).await;
     let taken = second.next().await;
     let mut better = Client::with(&topic, ConsumerOptions { priority: -1, ..failover("c") }, 100).await;
@@ -54,7 +55,7 @@ async fn one_consumer_gets_everything_until_it_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_are_spread_over_the_consumers() {
+async fn failover_spreads_partitions_over_consumers() {
     let rig = Rig::new().await;
     rig.broker.create_topic(&TopicName::new("t").unwrap(), Some(4), BTreeMap::new()).await.unwrap();
     for (partition, expected) in [(0, "a"), (1, "b"), (2, "c"), (3, "a")] {
@@ -69,7 +70,7 @@ async fn partitions_are_spread_over_the_consumers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges_of_keys_are_as_consumers_name_them() {
+async fn consumers_receive_the_key_ranges_they_declare() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let digits =
@@ -91,14 +92,14 @@ async fn ranges_of_keys_are_as_consumers_name_them() {
     }
     publish(&topic, numbered(0..20)).await;
     assert_eq!(low.read(10).await, ["0", "1", "2", "3", "4", "10", "11", "12", "13", "14"]);
-    // Keys that nobody wants wait.
+    // Keys that no consumer has declared wait.
     let mut high = Client::with(&topic, of("high", Some(vec![digits('5'..='9')])), 100).await;
     assert_eq!(high.read(10).await, ["5", "6", "7", "8", "9", "15", "16", "17", "18", "19"]);
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delayed_entry_comes_in_its_time_where_consumers_share() {
+async fn delayed_delivery_applies_only_to_shared_subscriptions() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     for (kind, expected) in [
@@ -117,7 +118,7 @@ async fn a_delayed_entry_comes_in_its_time_where_consumers_share() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_that_breaks_on_all_delayed_entries_pauses_them() {
+async fn filter_that_fails_on_all_delayed_entries_pauses_delivery() {
     let rig = Rig::with(1, 1000).await;
     rig.bind("t", weir_filter::OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -129,7 +130,7 @@ async fn a_filter_that_breaks_on_all_delayed_entries_pauses_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_leaves_quarantine_finds_the_consumer_of_its_key() {
+async fn released_message_goes_to_the_consumer_of_its_key() {
     let rig = Rig::with(1, 100).await;
     rig.bind("t", weir_filter::OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -143,7 +144,8 @@ async fn what_leaves_quarantine_finds_the_consumer_of_its_key() {
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
-/// Reads and acknowledges until it is closed; notes what it got, in the order in which all did.
+/// Reads and acknowledges until the consumer is closed. Records each delivery in `seen`, which all consumers
+/// share.
 async fn work(mut client: Client, id: usize, seen: Arc<Mutex<Vec<(usize, usize)>>>) {
     while let Some(delivery) = client.deliveries.next().await {
         let number = texts(&delivery.entry)[0].parse().unwrap();
@@ -157,14 +159,14 @@ async fn work(mut client: Client, id: usize, seen: Arc<Mutex<Vec<(usize, usize)>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_key_is_in_order_while_consumers_come_and_go() {
+async fn keys_stay_in_order_while_consumers_join_and_leave() {
     const ALL: usize = 3000;
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let seen: Arc<Mutex<Vec<(usize, usize)>>> = Arc::default();
     let mut working = Vec::new();
     for id in 0..4 {
-        // Some take a little at a time, and the first goes when it has seen so much.
+        // Some consumers have few permits. The first one leaves when it receives a number above 800.
         let client = Client::with(&topic, options(SubscriptionType::KeyShared), [300, 1, 7, 1000][id]).await;
         working.push(tokio::spawn(work(client, id, Arc::clone(&seen))));
         publish(&topic, numbered(id * ALL / 4..(id + 1) * ALL / 4)).await;
@@ -179,12 +181,12 @@ async fn each_key_is_in_order_while_consumers_come_and_go() {
         let expected: Vec<usize> = (0..ALL).filter(|number| number % 10 == key).collect();
         assert_eq!(once, expected, "key {key}");
     }
-    assert!(seen.len() <= ALL + 300, "only what the first left behind comes twice");
+    assert!(seen.len() <= ALL + 300, "only the first consumer's unacknowledged entries may be duplicated");
     working.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_that_takes_nothing_holds_up_its_keys_alone() {
+async fn slow_consumer_blocks_only_its_own_keys() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let of = |keys: [char; 2]| {
@@ -203,7 +205,7 @@ async fn a_consumer_that_takes_nothing_holds_up_its_keys_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_shared_subscription_left_is_in_order_by_key() {
+async fn key_order_holds_after_switching_from_shared_to_key_shared() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     publish(&topic, numbered(0..30)).await;
@@ -225,7 +227,7 @@ async fn what_a_shared_subscription_left_is_in_order_by_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lower_priority_gets_only_what_the_higher_has_no_permits_for() {
+async fn lower_priority_receives_only_when_higher_has_no_permits() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let of = |priority| ConsumerOptions { priority, ..options(SubscriptionType::Shared) };
@@ -238,7 +240,7 @@ async fn a_lower_priority_gets_only_what_the_higher_has_no_permits_for() {
 
 /// A key is the last byte of the text.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_gets_only_the_keys_in_its_ranges() {
+async fn reader_receives_only_the_keys_in_its_ranges() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let positions = publish(&topic, ["0a", "1b", "2c", "3a", "4b"].map(single)).await;

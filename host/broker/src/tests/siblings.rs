@@ -1,4 +1,5 @@
-//! Subscriptions of one topic that judge the same entries share the work of opening and viewing them.
+//! Decoded cache tests: subscriptions of one topic that evaluate the same entries share the work of decoding
+//! them and extracting their fields.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use weir_filter::OnFailure;
 use super::rig::*;
 use crate::*;
 
-/// Three subscriptions of a new topic, for each of which this filter has judged; they ask for nothing more yet.
+/// Creates a topic with three subscriptions. The filter `class` has evaluated one message for each, and no
+/// consumer has permits left.
 async fn siblings(rig: &Rig, name: &str, class: &str) -> (Arc<Topic>, Vec<Client>) {
     let topic = rig.topic(name).await;
     let of_all = Binding { subscription: None, ..binding(name, class, OnFailure::Discard) };
@@ -24,7 +26,7 @@ async fn siblings(rig: &Rig, name: &str, class: &str) -> (Arc<Topic>, Vec<Client
     (topic, clients)
 }
 
-/// Each in turn gets these texts in so many entries.
+/// Checks that each client in sequence receives `texts` in `entries` entries.
 async fn each_gets(clients: &mut [Client], entries: usize, texts: &[impl AsRef<str>]) {
     for client in clients {
         client.consumer.flow(100_000);
@@ -33,7 +35,7 @@ async fn each_gets(clients: &mut [Client], entries: usize, texts: &[impl AsRef<s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_packed_or_a_batch_is_opened_once() {
+async fn compressed_entries_and_batches_are_decoded_once() {
     let rig = Rig::new().await;
     for name in ["t", "u"] {
         let (topic, mut clients) = siblings(&rig, name, "test.Words").await;
@@ -45,7 +47,7 @@ async fn what_is_packed_or_a_batch_is_opened_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_is_viewed_once() {
+async fn fields_of_a_batch_are_extracted_once() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let (position, core) = (publish(&topic, [batch(&["yes"; 50])]).await[0], topic.core());
@@ -59,9 +61,9 @@ async fn a_batch_is_viewed_once() {
     assert_eq!(*rig.open.1.lock(), 1);
 }
 
-/// So many are rejected that entries are read ahead, too. Two topics have the same positions.
+/// Enough messages are filtered out to trigger read-ahead. The two topics have the same positions.
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_that_came_one_by_one_are_viewed_once() {
+async fn unbatched_messages_are_decoded_once() {
     const N: usize = 10_000;
     let rig = Rig::new().await;
     for name in ["t", "u"] {
@@ -69,19 +71,20 @@ async fn messages_that_came_one_by_one_are_viewed_once() {
         let texts = (1..=N).map(|n| if n % 100 == 0 { format!("{name}{n}") } else { format!("no{n}") });
         let wanted: Vec<String> = texts.clone().filter(|text| text.starts_with(name)).collect();
         let before = rig.open.times();
-        // As a producer sends them that would batch, and has little to send.
+        // Include batches of one message, as a batching producer sends at a low rate.
         publish(&topic, texts.map(|text| if text.ends_with("00") { batch(&[&text]) } else { single(&text) }))
             .await;
         each_gets(&mut clients, wanted.len(), &wanted).await;
-        // Those at the ends of a read, each may open for itself.
+        // Each subscription may decode the entries at the boundaries of a read separately.
         let opened = rig.open.times() - before;
         assert!((N..N * 3 / 2).contains(&opened), "{N} entries were opened {opened} times");
     }
 }
 
-/// What is not shared lies at many places of a run, and moves runs across the ends of calls.
+/// Entries that cannot be part of a run occur at many offsets, which shifts runs across the boundaries of
+/// filter calls.
 #[tokio::test(flavor = "multi_thread")]
-async fn runs_give_way_to_entries_of_other_kinds() {
+async fn runs_are_split_around_entries_of_other_kinds() {
     let rig = Rig::new().await;
     let (topic, mut clients) = siblings(&rig, "t", "test.Keys").await;
     let (mut entries, mut wanted) = (Vec::new(), Vec::new());
@@ -102,7 +105,7 @@ async fn runs_give_way_to_entries_of_other_kinds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_knows_its_batches_and_is_tried_once_if_it_is_none() {
+async fn run_records_its_batches_and_a_failed_run_is_not_retried() {
     let rig = Rig::new().await;
     let topic = rig.topic("t").await;
     let entries = (0..80).map(|n| match n {
@@ -122,14 +125,14 @@ async fn a_run_knows_its_batches_and_is_tried_once_if_it_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subscriptions_without_consumers_are_nobody_to_share_with() {
+async fn subscriptions_without_consumers_do_not_count_as_sharers() {
     let rig = Rig::new().await;
     let (topic, mut clients) = siblings(&rig, "t", "test.Keys").await;
     assert!(topic.core().shares());
     clients.truncate(1);
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while topic.core().shares() {
-        assert!(tokio::time::Instant::now() < deadline, "those that have gone still count");
+        assert!(tokio::time::Instant::now() < deadline, "subscriptions without consumers still count as sharers");
         tokio::task::yield_now().await;
     }
 }

@@ -1,5 +1,4 @@
-//! What Pulsar's clients ask about filters: which there are between topics and subscriptions, and what they would make of a
-//! backlog.
+//! Tests for Pulsar's filter-related admin operations: entry filter policies and backlog analysis.
 
 use weir_filter::{ClassName, OnFailure};
 
@@ -9,7 +8,7 @@ use crate::*;
 const WORDS: &str = "test.Words";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_is_judged_and_stays_as_it_is() {
+async fn backlog_analysis_evaluates_without_changing_state() {
     let rig = Rig::new().await;
     rig.bind("t", OnFailure::Withhold).await;
     let topic = rig.topic("t").await;
@@ -43,9 +42,9 @@ async fn a_backlog_is_judged_and_stays_as_it_is() {
     let found = topic.analyze_backlog("s", Some(positions[3])).await.unwrap();
     assert_eq!((found.entries, found.messages), (3, 4));
 
-    // What is done is no backlog, also within a batch.
+    // Acknowledged messages are not part of the backlog, even within a batch.
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    // It was put off when it was judged for nobody: the filter knows it by now.
+    // The analysis was the first evaluation of `later1`, so the filter now accepts it.
     assert_eq!(client.read(3).await, ["a", "later1", "b"]);
     until(&topic, |stats| stats.msg_backlog == 3 && stats.filter.rejected == 3).await;
     let found = topic.analyze_backlog("s", None).await.unwrap();
@@ -53,7 +52,7 @@ async fn a_backlog_is_judged_and_stays_as_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entry_filters_are_bindings_and_keep_their_policy() {
+async fn entry_filters_are_bindings_and_keep_their_failure_policy() {
     let rig = Rig::new().await;
     let (topic, other) = (TopicName::new("t").unwrap(), TopicName::new("u").unwrap());
     let (of_topic, of_all) = (Target::Topic(topic.clone()), of_namespace(&topic.namespace()));
@@ -71,7 +70,7 @@ async fn entry_filters_are_bindings_and_keep_their_policy() {
     let binding = Binding { subscription: None, ..binding("t", WORDS, OnFailure::Discard) };
     rig.broker.put_binding(binding.clone()).await.unwrap();
     rig.broker.set_entry_filters(of_topic.clone(), WORDS).await.unwrap();
-    assert!(rig.bindings.list().contains(&binding), "its policy stays");
+    assert!(rig.bindings.list().contains(&binding), "the failure policy must be preserved");
     rig.broker.remove_entry_filters(&of_all).await.unwrap();
     rig.broker.remove_entry_filters(&of_all).await.unwrap();
     assert_eq!(rig.broker.applied_entry_filters(&topic), [class]);

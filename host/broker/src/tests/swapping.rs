@@ -1,5 +1,5 @@
-//! A filter is swapped or unbound while a client has a part of a batch: what was said of that batch stands, and its
-//! acknowledgement is about what was delivered.
+//! Tests for replacing or unbinding a filter while a client holds part of a batch. The verdicts on that batch
+//! remain valid, and the acknowledgement applies to the messages that were delivered.
 
 use weir_extension::{Broke, Builtin, Cell, ClassName, Field, MessageFilter, Verdict};
 use weir_filter::OnFailure;
@@ -7,7 +7,7 @@ use weir_filter::OnFailure;
 use super::rig::*;
 use crate::*;
 
-/// Accepts `no…`, and nothing else.
+/// Filter that accepts only `no…` messages.
 struct Contrary;
 
 impl MessageFilter for Contrary {
@@ -25,7 +25,8 @@ impl MessageFilter for Contrary {
     }
 }
 
-/// `afterwards` is what comes of the batch `no2`, `d` once the change is made.
+/// Applies `change` while a client holds part of a batch. `afterwards` is the expected delivery from a batch
+/// of `no2` and `d` that is published after the change.
 async fn check(change: impl AsyncFn(&Rig), afterwards: &[&str]) {
     for kind in [SubscriptionType::Exclusive, SubscriptionType::Shared] {
         for (unacked, left) in [(None, vec![]), (Some(vec![0, 2]), vec!["a", "c"])] {
@@ -41,7 +42,7 @@ async fn check(change: impl AsyncFn(&Rig), afterwards: &[&str]) {
             if !left.is_empty() {
                 assert_eq!(client.read(1).await, left, "{kind:?}");
             }
-            // Whatever else came again would come before this.
+            // Any unexpected redelivery would arrive before this batch.
             publish(&topic, [batch(&["no2", "d"])]).await;
             assert_eq!(client.read(1).await, afterwards, "{kind:?}, after {left:?}");
             let stats = until(&topic, |_| true).await;
@@ -51,7 +52,7 @@ async fn check(change: impl AsyncFn(&Rig), afterwards: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_a_batch_is_acknowledged_after_its_filter_was_swapped() {
+async fn partial_batch_is_acked_after_its_filter_is_replaced() {
     let swap = async |rig: &Rig| {
         let class = ClassName::new("test.Words").unwrap();
         rig.extensions.put_builtin(Builtin::filter(class, vec![Field::Payload], |_| Ok(Box::new(Contrary))));
@@ -60,7 +61,7 @@ async fn a_part_of_a_batch_is_acknowledged_after_its_filter_was_swapped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_a_batch_is_acknowledged_after_its_filter_was_unbound() {
+async fn partial_batch_is_acked_after_its_filter_is_unbound() {
     let unbind = async |rig: &Rig| {
         let target = Target::Topic(TopicName::new("t").unwrap());
         rig.broker.remove_binding(&target, Some("s")).await.unwrap();

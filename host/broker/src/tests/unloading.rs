@@ -1,4 +1,4 @@
-//! Topics that are let go while they are used.
+//! Tests for unloading a topic while it is in use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::rig::*;
 use crate::*;
 
-/// Publishes until it is done, by a new producer each time that one is closed.
+/// Publishes all texts, creating a new producer whenever one is closed.
 async fn publish_all(broker: &Broker, name: &TopicName, texts: Vec<String>) {
     let mut left = texts.as_slice();
     while let Some((next, rest)) = left.split_first() {
@@ -19,7 +19,7 @@ async fn publish_all(broker: &Broker, name: &TopicName, texts: Vec<String>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_uses_it_comes_back_and_misses_nothing() {
+async fn clients_reconnect_after_unload_and_miss_nothing() {
     const MESSAGES: usize = 200;
     let rig = Rig::new().await;
     let name = TopicName::new("t").unwrap();
@@ -30,7 +30,8 @@ async fn whoever_uses_it_comes_back_and_misses_nothing() {
         async move {
             while !is_read.load(Ordering::Relaxed) {
                 broker.unload_topic(&name).await.unwrap();
-                // Subscriptions are made and deleted meanwhile: each is there after that, or not, wherever one looks.
+                // Create and delete a subscription concurrently with the unload. The reloaded topic must
+                // agree with the result of the deletion.
                 let topic = broker.topic(&name, true).await.unwrap();
                 let made = topic.create_subscription("other", Start::Earliest).await;
                 let (same, unload) = (Arc::clone(&broker), name.clone());

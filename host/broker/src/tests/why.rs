@@ -1,4 +1,4 @@
-//! Why a message was not delivered, asked at each of its stations.
+//! Delivery diagnosis tests, covering each state that a message can be in.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ async fn state(topic: &Topic, position: Position, index: Option<u32>) -> State {
     topic.why("s", position, index).await.unwrap().state
 }
 
-/// What the only filter said of a message, the last time first.
+/// Returns the single filter's verdicts on a message, most recent first.
 async fn said(topic: &Topic, position: Position, index: Option<u32>) -> Vec<&'static str> {
     let why = topic.why("s", position, index).await.unwrap();
     assert!(why.decisions.iter().all(|decision| decision.filters[0].class.as_str() == "test.Words"));
     why.decisions.iter().map(|decision| decision.said().next().unwrap().1).collect()
 }
 
-/// Where a message is set aside after two tries.
+/// Starts a broker that quarantines a message after two attempts.
 async fn withholding() -> (Rig, Arc<Topic>) {
     let rig = Rig::with(2, 100).await;
     rig.bind("t", OnFailure::Withhold).await;
@@ -27,7 +27,7 @@ async fn withholding() -> (Rig, Arc<Topic>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_message_says_where_it_is_and_what_filters_said() {
+async fn diagnosis_reports_each_messages_state_and_verdicts() {
     let (rig, topic) = withholding().await;
     let old = publish(&topic, [single("old")]).await[0];
     let options = ConsumerOptions { start: Start::Latest, ..options(SubscriptionType::Shared) };
@@ -55,7 +55,7 @@ async fn each_message_says_where_it_is_and_what_filters_said() {
     client.consumer.flow(100);
     assert_eq!(client.read(1).await, ["b"]);
     until(&topic, |stats| stats.filter.quarantined_now == 1).await;
-    let State::Quarantined(row) = state(&topic, sent[2], None).await else { panic!("it is set aside") };
+    let State::Quarantined(row) = state(&topic, sent[2], None).await else { panic!("the message should be quarantined") };
     assert_eq!((row.times, said(&topic, sent[2], None).await), (2, vec!["failed", "failed"]));
 
     for (position, index, reason) in [
@@ -68,7 +68,7 @@ async fn each_message_says_where_it_is_and_what_filters_said() {
     until_rows_are_written(&topic).await;
     drop((client, topic));
 
-    // What was decided is forgotten then, and that is said.
+    // A restart clears the decision log, and the diagnosis reflects that.
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     assert_eq!(state(&topic, sent[0], None).await, State::Done);
@@ -77,7 +77,7 @@ async fn each_message_says_where_it_is_and_what_filters_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_is_judged_again_for_nobody() {
+async fn reevaluation_is_a_dry_run() {
     let (rig, topic) = withholding().await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let sent = publish(&topic, [single("no1"), batch(&["a", "bad1"]), sealed(), single("b")]).await;
@@ -93,8 +93,8 @@ async fn a_message_is_judged_again_for_nobody() {
         let Again::Judged(decision) = again else { panic!("{again:?}") };
         assert_eq!((decision.outcome, decision.said().next().unwrap().1), (outcome, said), "{decision:?}");
     }
-    assert_eq!(rig.judged.times("no1"), 2, "the filter was asked");
-    assert_eq!(until(&topic, |_| true).await, before, "and nothing has changed");
+    assert_eq!(rig.judged.times("no1"), 2, "the filter must have been called again");
+    assert_eq!(until(&topic, |_| true).await, before, "a dry run must not change the stats");
     rig.broker
         .remove_binding(&binding("t", "test.Words", OnFailure::Withhold).target, Some("s"))
         .await
@@ -103,7 +103,7 @@ async fn a_message_is_judged_again_for_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_names_the_one_of_its_key_that_it_waits_for() {
+async fn diagnosis_names_the_message_that_blocks_a_key() {
     let (_rig, topic) = filtered(OnFailure::Withhold).await;
     let sent = publish(&topic, [batch(&["0k", "tomorrow1k", "2k"]), single("3k"), single("4x")]).await;
     let mut client = Client::new(&topic, SubscriptionType::KeyShared, 100).await;

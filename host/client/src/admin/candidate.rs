@@ -1,4 +1,4 @@
-//! Admin calls about candidates, which judge beside the version in force.
+//! Admin calls for candidates, which run in shadow mode alongside the active version.
 
 use bytes::Bytes;
 use reqwest::Method;
@@ -9,25 +9,27 @@ use super::model::{Diff, Registered, Replayed};
 use super::weir::{EXTENSIONS, artifact, extension, forced};
 use super::{Admin, AdminError, REGISTER_TIMEOUT};
 
-/// What a replay goes over.
+/// The messages that a replay evaluates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayOptions {
-    /// The topic: one that is not partitioned, or one partition.
+    /// A non-partitioned topic or a single partition.
     pub topic: String,
-    /// The subscription whose binding says how the class is configured.
+    /// The subscription whose binding supplies the class's configuration.
     pub subscription: Option<String>,
-    /// `earliest`, a message id, or milliseconds since 1970. `earliest` if it is empty.
+    /// The start position: `earliest`, a message id, or milliseconds since the Unix epoch. Empty means
+    /// `earliest`.
     pub from: String,
-    /// The most messages that are judged.
+    /// The maximum number of messages to evaluate.
     pub count: u64,
 }
 
 impl Admin {
-    /// Has a component judge beside the version in force of its class, with this configuration or that of its
-    /// class. Returns when it does.
+    /// Registers a component as the candidate of its class, which runs in shadow mode alongside the active
+    /// version. Without `config`, it uses the class's configuration. Returns once the candidate is running.
     ///
     /// # Errors
-    /// As [`register`](Self::register); 409 also when nothing is in force, or the same. See [`AdminError`].
+    /// Same as [`register`](Self::register). Also 409 if the class has no active version or the candidate is
+    /// identical to it. See [`AdminError`].
     pub async fn register_candidate(
         &self,
         class: &str,
@@ -38,18 +40,19 @@ impl Admin {
         self.answer(artifact(call, bytes, config)).await
     }
 
-    /// Takes the candidate of a class away.
+    /// Removes the candidate of a class.
     ///
     /// # Errors
-    /// 404: there is none. See [`AdminError`].
+    /// 404 if the class has no candidate. See [`AdminError`].
     pub async fn remove_candidate(&self, class: &str) -> Result<(), AdminError> {
         self.done(self.call(Method::DELETE, &extension(class), &[("shadow", "true")])).await
     }
 
-    /// Brings the candidate of a class into force, as its registration would.
+    /// Activates the candidate of a class, as if it were registered with [`register`](Self::register).
     ///
     /// # Errors
-    /// 404: there is none; 409, 422: it is refused, and both stay as they are. See [`AdminError`].
+    /// 404 if the class has no candidate. 409 or 422 if the candidate is rejected; both versions then stay
+    /// unchanged. See [`AdminError`].
     pub async fn promote_candidate(&self, class: &str, force: bool) -> Result<Registered, AdminError> {
         let [a, b, c] = EXTENSIONS;
         let mut call = self.call(Method::POST, &[a, b, c, class, "promote"], forced(force));
@@ -57,20 +60,22 @@ impl Admin {
         self.answer(call).await
     }
 
-    /// How the candidate of a class compares with the version in force.
+    /// Returns the comparison of a class's candidate with its active version.
     ///
     /// # Errors
-    /// 404: there is none. See [`AdminError`].
+    /// 404 if the class has no candidate. See [`AdminError`].
     pub async fn candidate_diff(&self, class: &str) -> Result<Diff, AdminError> {
         let [a, b, c] = EXTENSIONS;
         self.answer(self.call(Method::GET, &[a, b, c, class, "diff"], &[])).await
     }
 
-    /// Judges stored messages by the version in force and the candidate of its class, or the component given
-    /// here with its configuration. Dropping what is given back ends it.
+    /// Evaluates stored messages with both the active version and the candidate of a class. If `component` is
+    /// given, it and its configuration are used instead of the candidate. Dropping the returned stream
+    /// cancels the replay.
     ///
     /// # Errors
-    /// 404: there is no candidate or no such topic; 503: too many replays are under way. See [`AdminError`].
+    /// 404 if the candidate or the topic does not exist. 503 if too many replays are running. See
+    /// [`AdminError`].
     pub async fn replay(
         &self,
         class: &str,

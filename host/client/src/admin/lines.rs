@@ -1,4 +1,4 @@
-//! An answer that comes line by line, and may go on for as long as both sides live.
+//! Streaming responses in JSON Lines format, which can stay open indefinitely.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -8,32 +8,32 @@ use serde::de::DeserializeOwned;
 
 use super::{Admin, AdminError, Call, read, reason};
 
-/// How long the server may be silent. It sends a line of spaces every quarter of a minute.
+/// Maximum time without data from the server, which sends a blank keep-alive line every 15 seconds.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// How long an answer may go on: for ever, as far as anybody will notice.
+/// Total timeout of a streaming request: effectively unlimited.
 const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// The longest line that is taken, in bytes.
+/// Maximum length of a line, in bytes.
 const MAX_LINE: usize = 1 << 20;
 
-/// Lines of JSON, one value each.
+/// A streaming response with one JSON value per line.
 pub struct Lines<T> {
     method: Method,
     path: String,
     response: Response,
-    /// Read and not given out.
+    /// Bytes that have been received but not yet parsed.
     rest: Vec<u8>,
     of: PhantomData<fn() -> T>,
 }
 
 impl Admin {
-    /// Sends a call that is answered in lines.
+    /// Sends a request that has a streaming response.
     pub(super) async fn lines<T: DeserializeOwned>(&self, call: Call) -> Result<Lines<T>, AdminError> {
         self.lines_after(call, SILENCE).await
     }
 
-    /// As [`lines`](Self::lines), with this long until the answer begins.
+    /// Like [`lines`](Self::lines), but waits up to `response_timeout` for the response to start.
     pub(super) async fn lines_after<T: DeserializeOwned>(
         &self,
         mut call: Call,
@@ -56,11 +56,11 @@ impl Admin {
 }
 
 impl<T: DeserializeOwned> Lines<T> {
-    /// The next value; `None` when the server has ended the answer. Waits for as long as the server shows that
-    /// it lives.
+    /// Returns the next value, or `None` when the server has ended the stream. Waits for as long as the
+    /// server sends keep-alive lines.
     ///
     /// # Errors
-    /// When the exchange breaks off, the server is silent for a minute, or sends something else.
+    /// Fails if the connection breaks, the server sends nothing for a minute, or a line is malformed.
     pub async fn next(&mut self) -> Result<Option<T>, AdminError> {
         loop {
             while let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
@@ -73,14 +73,14 @@ impl<T: DeserializeOwned> Lines<T> {
                     .map_err(|error| self.wrong(error.to_string()));
             }
             if self.rest.len() > MAX_LINE {
-                return Err(self.wrong(format!("a line has more than {MAX_LINE} bytes")));
+                return Err(self.wrong(format!("a line exceeds {MAX_LINE} bytes")));
             }
             let chunk = tokio::time::timeout(SILENCE, self.response.chunk()).await;
             let chunk = chunk.map_err(|_elapsed| silent(&self.method, &self.path))?;
             match chunk.map_err(|error| AdminError::transport(&self.method, &self.path, error))? {
                 Some(bytes) => self.rest.extend_from_slice(&bytes),
                 None if self.rest.iter().all(u8::is_ascii_whitespace) => return Ok(None),
-                None => return Err(self.wrong("it ends within a line".to_owned())),
+                None => return Err(self.wrong("the stream ended in the middle of a line".to_owned())),
             }
         }
     }
@@ -91,6 +91,6 @@ impl<T: DeserializeOwned> Lines<T> {
 }
 
 fn silent(method: &Method, path: &str) -> AdminError {
-    let reason = format!("the server was silent for {} s", SILENCE.as_secs());
+    let reason = format!("the server sent nothing for {} s", SILENCE.as_secs());
     AdminError::Answer { method: method.clone(), path: path.to_owned(), reason }
 }

@@ -1,5 +1,7 @@
-//! What admin calls exchange. The server may use these structs too; what a newer server adds is kept in
-//! `other` where it is shown to people, and passed over elsewhere.
+//! Request and response types of the admin API, which the server can also use.
+//!
+//! Types that are displayed to operators keep unknown fields from a newer server in `other`. The remaining
+//! types ignore them.
 
 mod candidate;
 mod why;
@@ -12,212 +14,215 @@ use serde_json::{Map, Value};
 pub use candidate::{Contender, Cost, Diff, Difference, Differing, FailureKind, Replayed};
 pub use why::{Decision, JudgedAgain, Said, TraceLine, Traced, WhyMessage};
 
-/// An extension, as `GET /weir/v1/extensions` shows it.
+/// An extension, as returned by `GET /weir/v1/extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Extension {
-    /// Its class name.
+    /// The class name.
     pub class: String,
-    /// The RocketMQ group that registered it for itself, as `topic@group`; `None`: it is there for everybody.
+    /// The RocketMQ consumer group that registered the extension for its own use, as `topic@group`. `None` if
+    /// the extension is global.
     pub scope: Option<String>,
-    /// What it can do: `filter`, `lister`.
+    /// The interfaces that it implements: `filter`, `lister`.
     pub kinds: Vec<String>,
-    /// `native`, `component`, `built-in`, or `reference` to what is installed.
+    /// `native`, `component`, `built-in`, or `reference` for a reference to an installed extension.
     pub form: String,
-    /// CRC32 of its bytes, eight hex digits; empty for a built-in.
+    /// The CRC32 of the artifact, as eight hex digits. Empty for a built-in.
     pub crc32: String,
-    /// SHA-256 of its bytes, in hex; empty for a built-in.
+    /// The SHA-256 of the artifact, in hex. Empty for a built-in.
     pub sha256: String,
-    /// What it says of its own version.
+    /// The version that the extension declares.
     pub version: String,
-    /// The file or address that it came from.
+    /// The file or address that the artifact came from.
     pub source: String,
-    /// Begins with `in-force`, or says what keeps it from being called.
+    /// Starts with `in-force` if the extension is active. Otherwise, the reason why it cannot be called.
     pub state: String,
-    /// When it came into force, in milliseconds since 1970.
+    /// The activation time, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// The last refusal of an artifact or configuration for this class.
+    /// The error from the most recently rejected artifact or configuration of this class.
     pub last_error: Option<String>,
-    /// When that was, in milliseconds since 1970.
+    /// The time of `last_error`, in milliseconds since the Unix epoch.
     pub last_error_at: Option<u64>,
-    /// What else the server says.
+    /// Any other fields in the response.
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
 impl Extension {
-    /// Whether it is there and needs a configuration that nobody has set.
+    /// Returns whether the extension is registered but requires a configuration that has not been set.
     pub fn is_unconfigured(&self) -> bool {
         self.state.starts_with("waits for a configuration")
     }
 }
 
-/// A line that an extension wrote.
+/// A line of an extension's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct LogLine {
-    /// Its number among the lines of its class.
+    /// The sequence number among the lines of its class.
     pub number: u64,
-    /// When, in milliseconds since 1970.
+    /// The time, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// The class that wrote it.
+    /// The class that logged the line.
     pub class: String,
     /// The version of the class.
     pub version: String,
     /// `trace`, `debug`, `info`, `warn` or `error`.
     pub level: String,
-    /// The topic and the subscription whose messages it was judging, if it was.
+    /// The topic and subscription whose messages the extension was evaluating, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// The line; control characters are escaped in it.
+    /// The text, with control characters escaped.
     pub text: String,
 }
 
-/// What a registration did.
+/// The result of a registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Registered {
-    /// What it is registered as.
+    /// The class name under which the artifact is registered.
     pub class: String,
-    /// CRC32 of its bytes, eight hex digits.
+    /// The CRC32 of the artifact, as eight hex digits.
     pub crc32: String,
-    /// SHA-256 of its bytes, in hex.
+    /// The SHA-256 of the artifact, in hex.
     pub sha256: String,
-    /// The same bytes were in force already.
+    /// Whether an identical artifact was already active.
     pub unchanged: bool,
-    /// It has replaced a version before it.
+    /// Whether it replaced an earlier version.
     pub replaced: bool,
-    /// A configuration came with it and is in force.
+    /// Whether a configuration was sent with it and is now active.
     pub configured: bool,
-    /// It is a candidate: nothing else is in force than before.
+    /// Whether it was registered as a candidate, leaving the active version unchanged.
     pub candidate: bool,
 }
 
-/// What a rollback did.
+/// The result of a rollback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RolledBack {
-    /// The class.
+    /// The class name.
     pub class: String,
-    /// SHA-256 of what is in force now, in hex.
+    /// The SHA-256 of the version that is now active, in hex.
     pub sha256: String,
-    /// What it says of its own version.
+    /// The declared version of the artifact that is now active.
     pub version: String,
-    /// SHA-256 of what was in force.
+    /// The SHA-256 of the version that was rolled back, in hex.
     pub from_sha256: String,
-    /// What that says of its own version.
+    /// The declared version of the artifact that was rolled back.
     pub from_version: String,
-    /// The configuration that the version had came back with it.
+    /// Whether the previous version's configuration was restored with it.
     pub configuration_too: bool,
 }
 
-/// A file of the drop folder that is not in force.
+/// A file in the plugin directory that is not active.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RefusedFile {
-    /// Where it lies.
+    /// The file's path.
     pub path: String,
-    /// Why it is not in force.
+    /// The reason why it is not active.
     pub reason: String,
-    /// Since when, in milliseconds since 1970.
+    /// The time since which it has been in this state, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// What else the server says.
+    /// Any other fields in the response.
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
-/// A topic of RocketMQ clients.
+/// A RocketMQ topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RocketmqTopic {
-    /// Its name.
+    /// The topic name.
     pub topic: String,
-    /// Its queues, by number.
+    /// The queues, indexed by queue id.
     pub queues: Vec<RocketmqQueue>,
-    /// The groups that have consumed of it.
+    /// The consumer groups that have consumed from it.
     pub groups: Vec<RocketmqGroup>,
 }
 
-/// A queue: the offset of its first message, and that of the next one to come.
+/// The offset range of a RocketMQ queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RocketmqQueue {
-    /// The offset of its first message.
+    /// The offset of the first message.
     pub begin: u64,
-    /// The offset of the next one to come.
+    /// The offset that the next message will get.
     pub end: u64,
 }
 
-/// How far a group has come in a topic.
+/// A RocketMQ consumer group's progress in a topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RocketmqGroup {
-    /// Its name.
+    /// The group name.
     pub group: String,
-    /// The messages that it has still to look at, of all queues.
+    /// The group's lag in messages, summed over all queues.
     pub behind: u64,
-    /// The next offset that it wants, by queue, where it has begun; only told of a topic that is named.
+    /// The next offset to consume, for each queue that the group has started. Returned only when a single
+    /// topic is requested.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub offsets: BTreeMap<usize, u64>,
 }
 
-/// A class that something names, and that is not registered.
+/// A class that is referenced but not registered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MissingClass {
-    /// The class.
+    /// The class name.
     pub class: String,
-    /// What names it, and what comes of that.
+    /// A description of what references the class, and of the consequence.
     pub reason: String,
-    /// What else the server says.
+    /// Any other fields in the response.
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
-/// A binding: which filters stand between topics and a subscription. One of `topic`, `pattern` and `group` is there.
+/// A binding, which attaches a chain of filters to subscriptions. Exactly one of `topic`, `pattern` and
+/// `group` is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Binding {
-    /// One topic, by its base name.
+    /// A single topic, by its base name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// All topics that match this.
+    /// A pattern that selects all matching topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<String>,
-    /// One RocketMQ topic, for one of its groups: `topic@group`.
+    /// A RocketMQ topic and consumer group, as `topic@group`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// One subscription; all of them without one.
+    /// The subscription. `None` selects all subscriptions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
-    /// The filters, in order.
+    /// The filters, in evaluation order.
     pub filters: Vec<Filter>,
-    /// What becomes of messages that break a filter; the server's default without.
+    /// The failure policy for messages on which a filter fails. `None` selects the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<String>,
-    /// Who wrote it down: `file` or `rest`. Only in answers.
+    /// Where the binding was defined: `file` or `rest`. Set only in responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
 }
 
-/// A filter of a binding.
+/// A filter in a binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Filter {
-    /// By its class name, with the configuration of its class.
+    /// A class name. The filter uses the class's configuration.
     Class(String),
-    /// With a configuration of its own.
+    /// A class with a configuration specific to this binding.
     Configured {
-        /// Its class name.
+        /// The class name.
         class: String,
-        /// Its configuration here.
+        /// The configuration for this binding.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         config: Option<Value>,
     },
 }
 
 impl Filter {
-    /// Its class name.
+    /// Returns the class name.
     pub fn class(&self) -> &str {
         match self {
             Self::Class(class) | Self::Configured { class, .. } => class,
@@ -225,129 +230,130 @@ impl Filter {
     }
 }
 
-/// A message in quarantine: a filter broke on it too often.
+/// A message that was quarantined because a filter failed on it too often.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Quarantined {
-    /// The topic, or the partition of it.
+    /// The topic or partition.
     pub topic: String,
-    /// For which subscription.
+    /// The subscription.
     pub subscription: String,
-    /// Where it lies: `ledger:entry:partition`, and its number in its batch if that holds several.
+    /// The message id: `ledger:entry:partition`, followed by the batch index if the entry has several
+    /// messages.
     pub id: String,
-    /// How often it was tried in vain.
+    /// The number of failed attempts.
     pub times: u32,
-    /// When it was withheld first, in milliseconds since 1970.
+    /// The time when it was first withheld, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// When it was set aside, in milliseconds since 1970.
+    /// The time when it was quarantined, in milliseconds since the Unix epoch.
     pub quarantined_at: u64,
-    /// In which way it failed last: `error`, `trap`, `panic`, `deadline`, `memory`, `bad-answer`, or
+    /// The kind of the last failure: `error`, `trap`, `panic`, `deadline`, `memory`, `bad-answer` or
     /// `unreadable`.
     pub kind: String,
-    /// The class that broke; empty if none was asked.
+    /// The class that failed. Empty if no filter was called.
     pub class: String,
-    /// What that says of its version.
+    /// The declared version of that class.
     pub version: String,
-    /// SHA-256 of its artifact, in hex; empty for a built-in.
+    /// The SHA-256 of that class's artifact, in hex. Empty for a built-in.
     pub sha256: String,
-    /// The last failure, in a sentence.
+    /// The error message of the last failure.
     pub reason: String,
-    /// What else the server says.
+    /// Any other fields in the response.
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
-/// Some of the messages in quarantine.
+/// A page of quarantined messages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct QuarantinePage {
-    /// In the order of topic, subscription, place.
+    /// The messages, ordered by topic, subscription and position.
     pub messages: Vec<Quarantined>,
-    /// What to ask with for those that follow; `None` at the end.
+    /// The token for requesting the next page. `None` on the last page.
     pub next: Option<String>,
 }
 
-/// A message in quarantine, and what is in it.
+/// A quarantined message with its content.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct QuarantinedMessage {
-    /// Why it is there.
+    /// The quarantine record.
     #[serde(flatten)]
     pub quarantined: Quarantined,
-    /// The message; `None` if it cannot be shown.
+    /// The content. `None` if it is unavailable.
     pub message: Option<ShownMessage>,
-    /// Why it cannot be shown.
+    /// The reason why the content is unavailable.
     pub missing: Option<String>,
 }
 
-/// What is in a message.
+/// The content of a message, prepared for display.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ShownMessage {
-    /// Who published it.
+    /// The producer name.
     pub producer: String,
-    /// Its number among its producer's.
+    /// The producer's sequence id.
     pub sequence_id: u64,
-    /// When it was published, in milliseconds since 1970.
+    /// The publish time, in milliseconds since the Unix epoch.
     pub publish_time: u64,
-    /// When it happened, in milliseconds since 1970, if its producer said so.
+    /// The event time, in milliseconds since the Unix epoch, if the producer set one.
     pub event_time: Option<u64>,
-    /// Its key.
+    /// The key.
     pub key: Option<String>,
-    /// Its ordering key, in hex.
+    /// The ordering key, in hex.
     pub ordering_key: Option<String>,
-    /// Its properties, by name.
+    /// The properties.
     pub properties: BTreeMap<String, String>,
-    /// The size of its payload, in bytes; where it cannot be opened, that of its entry's as it is stored.
+    /// The payload size in bytes. If the entry cannot be decoded, the size of its payload as stored.
     pub size: u64,
-    /// The begin of its payload.
+    /// The start of the payload.
     pub payload: String,
-    /// How `payload` is written: `text` or `hex`.
+    /// The encoding of `payload`: `text` or `hex`.
     pub payload_encoding: String,
-    /// `payload` is not all of it.
+    /// Whether `payload` is truncated.
     pub payload_is_cut: bool,
-    /// Why it cannot be opened, if it cannot.
+    /// The reason why the entry cannot be decoded, if it cannot.
     pub unreadable: Option<String>,
 }
 
-/// What was done with messages in quarantine.
+/// The result of releasing or dropping quarantined messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct QuarantineChanged {
-    /// How many messages were released, or dropped.
+    /// The number of messages released or dropped.
     pub messages: u64,
 }
 
-/// A partitioned topic's metadata, as `…/partitions` shows them.
+/// The metadata of a partitioned topic, as returned by `…/partitions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PartitionedMetadata {
-    /// How many partitions; 0 if it is not partitioned.
+    /// The number of partitions, or 0 if the topic is not partitioned.
     pub partitions: u32,
-    /// Whether it is being deleted.
+    /// Whether the topic is being deleted.
     pub deleted: bool,
-    /// What its creator said of it.
+    /// The topic's properties.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
 }
 
-/// What a tenant may do.
+/// The settings of a tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TenantInfo {
-    /// Who administers it.
+    /// The roles that administer the tenant.
     pub admin_roles: Vec<String>,
-    /// Where its namespaces may be.
+    /// The clusters that its namespaces may use.
     pub allowed_clusters: Vec<String>,
 }
 
-/// What lies below a topic, as `…/internalStats` shows it; what a size threshold needs of it.
+/// The part of a topic's `…/internalStats` that is needed to offload by size threshold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct InternalStats {
-    /// The ledgers, oldest first. The last one is open, and has no size here.
+    /// The ledgers, oldest first. The last one is open, and its size is not reported here.
     pub ledgers: Vec<Ledger>,
-    /// The size of that one.
+    /// The size of the open ledger, in bytes.
     pub current_ledger_size: u64,
 }
 
@@ -355,39 +361,39 @@ pub struct InternalStats {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Ledger {
-    /// Its number.
+    /// The ledger id.
     pub ledger_id: u64,
-    /// Its entries.
+    /// The number of entries.
     pub entries: u64,
-    /// Their bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Whether it lies in an object store.
+    /// Whether the ledger has been offloaded to an object store.
     pub offloaded: bool,
 }
 
-/// How an offload stands, as `…/offload` shows it.
+/// The status of an offload, as returned by `…/offload`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OffloadProgress {
     /// `NOT_RUN`, `RUNNING`, `SUCCESS` or `ERROR`.
     pub status: String,
-    /// Why it failed; empty if it did not.
+    /// The error message. Empty unless the offload failed.
     pub last_error: String,
-    /// After a success: where what was not offloaded begins.
+    /// After a success, the first message that was not offloaded.
     pub first_unoffloaded_message: FirstUnoffloaded,
-    /// Bytes that are offloaded, of `total_bytes`. Of weir's.
+    /// The bytes offloaded so far, out of `total_bytes`. Reported only by weir.
     pub offloaded_bytes: u64,
-    /// Bytes that are to be. Of weir's.
+    /// The total bytes to offload. Reported only by weir.
     pub total_bytes: u64,
 }
 
-/// Where a message lies, as JSON has it.
+/// The position of the first message that was not offloaded, in Pulsar's JSON format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FirstUnoffloaded {
-    /// The ledger; -1 for none.
+    /// The ledger id, or -1 if there is none.
     pub ledger_id: i64,
-    /// The entry; -1 for none.
+    /// The entry id, or -1 if there is none.
     pub entry_id: i64,
 }
 

@@ -1,4 +1,4 @@
-//! Offloading a topic's older data: up to a message, or by how much is to stay (PIP-416).
+//! Admin calls for offloading a topic's older data, either up to a message or by size threshold (PIP-416).
 
 use reqwest::Method;
 use serde_json::json;
@@ -8,35 +8,36 @@ use super::model::{InternalStats, OffloadProgress};
 use super::{Admin, AdminError};
 use crate::message::MessageId;
 
-/// What was made of a size, for a topic or one partition.
+/// The result of applying a size threshold to a topic or partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// Which.
+    /// The topic or partition.
     pub topic: String,
-    /// What that comes to; what is to be triggered has been.
+    /// The resulting plan. If it requires an offload, that offload has been triggered.
     pub plan: Plan,
 }
 
-/// How the offload of a topic, or one partition, stands.
+/// The offload status of a topic or partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Which.
+    /// The topic or partition.
     pub topic: String,
-    /// Whether it runs, and how it ended.
+    /// Whether the offload is running, or how it ended.
     pub status: Status,
-    /// Bytes that are offloaded …
+    /// The bytes offloaded so far.
     pub done_bytes: u64,
-    /// … of so many; 0 where the server does not say.
+    /// The total bytes to offload, or 0 if the server does not report it.
     pub total_bytes: u64,
 }
 
 impl Admin {
-    /// Has everything of a topic in front of a message offloaded. The server answers when that has begun:
-    /// [`offload_status`](Self::offload_status) tells how it ends. Of a partitioned topic, the partition that the id
-    /// names.
+    /// Starts offloading a topic's data that precedes the message `before`. For a partitioned topic, this
+    /// applies to the partition named in the id.
+    ///
+    /// Returns once the offload has started. Use [`offload_status`](Self::offload_status) to get the result.
     ///
     /// # Errors
-    /// 404: there is no such topic; 409: an offload runs already. See [`AdminError`].
+    /// 404 if the topic does not exist. 409 if an offload is already running. See [`AdminError`].
     pub async fn trigger_offload(&self, topic: &str, before: MessageId) -> Result<(), AdminError> {
         let name = match before.partition {
             partition @ 0.. if !topic.ends_with(&format!("-partition-{partition}")) => {
@@ -49,11 +50,13 @@ impl Admin {
         self.done(self.topic_call(Method::PUT, &name, Some("offload"), &[])?.json(&id)).await
     }
 
-    /// Has so much of a topic's older data offloaded that at most `threshold` bytes stay, as whole ledgers go; of each
-    /// partition, if it has any. Gives back what that came to, one by one.
+    /// Starts offloading a topic's oldest ledgers so that at most `threshold` bytes remain, to the extent
+    /// that whole ledgers allow. For a partitioned topic, the threshold applies to each partition. Returns
+    /// the plan for the topic or for each partition.
     ///
     /// # Errors
-    /// As [`trigger_offload`](Self::trigger_offload); partitions after one that is refused are triggered all the same.
+    /// Same as [`trigger_offload`](Self::trigger_offload). If the server rejects one partition's offload, the
+    /// remaining partitions are still triggered.
     pub async fn trigger_offload_by_size(
         &self,
         topic: &str,
@@ -80,10 +83,10 @@ impl Admin {
         refused.map_or(Ok(planned), Err)
     }
 
-    /// How the last offload of a topic stands that was asked for; of each partition, if it has any.
+    /// Returns the status of the most recently requested offload of a topic, or of each of its partitions.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn offload_status(&self, topic: &str) -> Result<Vec<Progress>, AdminError> {
         let mut all = Vec::new();
         for topic in self.with_ledgers(topic).await? {
@@ -108,7 +111,7 @@ impl Admin {
         Ok(all)
     }
 
-    /// The topic itself, or its partitions.
+    /// Returns the topic's partitions, or the topic itself if it is not partitioned.
     async fn with_ledgers(&self, topic: &str) -> Result<Vec<String>, AdminError> {
         Ok(match self.partitions(topic).await?.partitions {
             0 => vec![topic.to_owned()],

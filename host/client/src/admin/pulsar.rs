@@ -1,4 +1,4 @@
-//! Pulsar's admin calls, as far as the command line needs them.
+//! The subset of Pulsar's admin API that the command line needs.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use serde_json::Value;
 use super::model::{PartitionedMetadata, TenantInfo};
 use super::{Admin, AdminError, Call};
 
-/// The parts of a topic's path: domain, tenant, namespace, local name.
+/// The path segments of a topic: domain, tenant, namespace and local name.
 struct Topic<'a>([&'a str; 4]);
 
-/// `persistent://tenant/namespace/name`; without a domain it is persistent.
+/// Parses `persistent://tenant/namespace/name`. The domain defaults to `persistent`.
 fn topic(name: &str) -> Result<Topic<'_>, AdminError> {
     let refuse = || AdminError::Name {
         name: name.to_owned(),
@@ -43,7 +43,7 @@ pub(super) fn namespace(name: &str) -> Result<(&str, &str), AdminError> {
 }
 
 impl Admin {
-    /// The clusters that there are.
+    /// Lists the clusters.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -51,7 +51,7 @@ impl Admin {
         self.answer(self.call(Method::GET, &["admin", "v2", "clusters"], &[])).await
     }
 
-    /// The tenants.
+    /// Lists the tenants.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -59,37 +59,38 @@ impl Admin {
         self.answer(self.call(Method::GET, &["admin", "v2", "tenants"], &[])).await
     }
 
-    /// Makes a tenant, in all clusters.
+    /// Creates a tenant that may use all clusters.
     ///
     /// # Errors
-    /// 409: it exists. See [`AdminError`].
+    /// 409 if the tenant already exists. See [`AdminError`].
     pub async fn create_tenant(&self, tenant: &str) -> Result<(), AdminError> {
         let info = TenantInfo { admin_roles: Vec::new(), allowed_clusters: self.clusters().await? };
         self.done(self.call(Method::PUT, &["admin", "v2", "tenants", tenant], &[]).json(&info)).await
     }
 
-    /// The namespaces of a tenant, as `tenant/namespace`.
+    /// Lists the namespaces of a tenant, as `tenant/namespace`.
     ///
     /// # Errors
-    /// 404: there is no such tenant. See [`AdminError`].
+    /// 404 if the tenant does not exist. See [`AdminError`].
     pub async fn namespaces(&self, tenant: &str) -> Result<Vec<String>, AdminError> {
         self.answer(self.call(Method::GET, &["admin", "v2", "namespaces", tenant], &[])).await
     }
 
-    /// Makes a namespace `tenant/namespace`.
+    /// Creates the namespace `tenant/namespace`.
     ///
     /// # Errors
-    /// 404: there is no such tenant; 409: it exists. See [`AdminError`].
+    /// 404 if the tenant does not exist. 409 if the namespace already exists. See [`AdminError`].
     pub async fn create_namespace(&self, name: &str) -> Result<(), AdminError> {
         let (tenant, local) = namespace(name)?;
         let call = self.call(Method::PUT, &["admin", "v2", "namespaces", tenant, local], &[]);
         self.done(call.json(&serde_json::json!({}))).await
     }
 
-    /// The persistent topics of a namespace, partitions one by one, through the server's lister.
+    /// Lists the persistent topics of a namespace through the server's lister. Each partition is listed
+    /// separately.
     ///
     /// # Errors
-    /// 404: there is no such namespace. See [`AdminError`].
+    /// 404 if the namespace does not exist. See [`AdminError`].
     pub async fn topics(
         &self,
         name: &str,
@@ -102,20 +103,20 @@ impl Admin {
         self.answer(self.call(Method::GET, &["admin", "v2", "persistent", tenant, local], query)).await
     }
 
-    /// The partitioned topics of a namespace, by their base names.
+    /// Lists the partitioned topics of a namespace by their base names.
     ///
     /// # Errors
-    /// 404: there is no such namespace. See [`AdminError`].
+    /// 404 if the namespace does not exist. See [`AdminError`].
     pub async fn partitioned_topics(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let (tenant, local) = namespace(name)?;
         let path = ["admin", "v2", "persistent", tenant, local, "partitioned"];
         self.answer(self.call(Method::GET, &path, &[])).await
     }
 
-    /// Makes a topic, or with a number of `partitions` a partitioned one.
+    /// Creates a topic, which is partitioned if `partitions` is given.
     ///
     /// # Errors
-    /// 404: there is no such namespace; 409: it exists. See [`AdminError`].
+    /// 404 if the namespace does not exist. 409 if the topic already exists. See [`AdminError`].
     pub async fn create_topic(
         &self,
         name: &str,
@@ -135,26 +136,28 @@ impl Admin {
         self.done(call).await
     }
 
-    /// How many partitions a topic has, and then its properties; 0 partitions if it is not partitioned.
+    /// Returns a topic's partition count and, if it is partitioned, its properties. The count is 0 for a
+    /// non-partitioned topic.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn partitions(&self, name: &str) -> Result<PartitionedMetadata, AdminError> {
         self.answer(self.topic_call(Method::GET, name, Some("partitions"), &[])?).await
     }
 
-    /// Gives a partitioned topic more partitions: this many from now on.
+    /// Increases a partitioned topic's partition count to `partitions`.
     ///
     /// # Errors
-    /// 404: there is no such topic; 4xx: it is not partitioned, or has more. See [`AdminError`].
+    /// 404 if the topic does not exist. Another 4xx status if it is not partitioned or already has more
+    /// partitions. See [`AdminError`].
     pub async fn update_partitions(&self, name: &str, partitions: u32) -> Result<(), AdminError> {
         self.done(self.topic_call(Method::POST, name, Some("partitions"), &[])?.json(&partitions)).await
     }
 
-    /// Deletes a topic, with all its partitions. With `force`, its producers and consumers are disconnected.
+    /// Deletes a topic and all its partitions. With `force`, disconnects its producers and consumers.
     ///
     /// # Errors
-    /// 404: there is no such topic; 412: it is in use. See [`AdminError`].
+    /// 404 if the topic does not exist. 412 if it is in use. See [`AdminError`].
     pub async fn delete_topic(&self, name: &str, force: bool) -> Result<(), AdminError> {
         let partitioned = self.partitions(name).await?.partitions > 0;
         let under = partitioned.then_some("partitions");
@@ -162,31 +165,31 @@ impl Admin {
         self.done(self.topic_call(Method::DELETE, name, under, &[("force", force)])?).await
     }
 
-    /// A topic's statistics; the sum over its partitions if it has any.
+    /// Returns a topic's stats, aggregated over its partitions if it is partitioned.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn stats(&self, name: &str) -> Result<Value, AdminError> {
         let partitioned = self.partitions(name).await?.partitions > 0;
         let under = if partitioned { "partitioned-stats" } else { "stats" };
         self.answer(self.topic_call(Method::GET, name, Some(under), &[])?).await
     }
 
-    /// A topic's properties.
+    /// Returns a topic's properties.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn properties(&self, name: &str) -> Result<BTreeMap<String, String>, AdminError> {
         let call = self.topic_call(Method::GET, name, Some("properties"), &[])?;
         let properties: Option<BTreeMap<String, String>> = self.answer(call).await?;
-        // A server says nothing at all of a topic that has none.
+        // The server returns an empty body for a topic without properties.
         Ok(properties.unwrap_or_default())
     }
 
-    /// Merges properties into a topic's.
+    /// Merges `properties` into a topic's properties.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn update_properties(
         &self,
         name: &str,
@@ -195,10 +198,10 @@ impl Admin {
         self.done(self.topic_call(Method::PUT, name, Some("properties"), &[])?.json(properties)).await
     }
 
-    /// Takes a property away from a topic.
+    /// Removes a property from a topic.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn remove_property(&self, name: &str, key: &str) -> Result<(), AdminError> {
         self.done(self.topic_call(Method::DELETE, name, Some("properties"), &[("key", key)])?).await
     }
@@ -216,8 +219,8 @@ impl Admin {
     }
 }
 
-/// Properties as the listing takes them: `k=v,k=v`, each name and value form-encoded, since the server
-/// decodes them once more after it has decoded the address.
+/// Formats listing properties as `k=v,k=v`. Each name and value is form-encoded, because the server decodes
+/// them again after decoding the URL.
 fn join(properties: &[(String, String)]) -> String {
     let pairs: Vec<_> =
         properties.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
@@ -241,13 +244,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties_are_encoded_once_more() {
+    fn listing_properties_are_form_encoded() {
         let properties = [("a,b".to_owned(), "x=y".to_owned()), ("c".to_owned(), "1+ü".to_owned())];
         assert_eq!(join(&properties), "a%2Cb=x%3Dy,c=1%2B%C3%BC");
     }
 
     #[test]
-    fn names_that_have_no_path() {
+    fn malformed_names_are_rejected() {
         for name in ["", "t", "t/n", "t/n/", "/n/x", "ftp://t/n/x"] {
             assert!(topic(name).is_err(), "{name}");
         }

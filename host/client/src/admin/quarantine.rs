@@ -1,4 +1,4 @@
-//! Messages in quarantine.
+//! Admin calls for quarantined messages.
 
 use reqwest::Method;
 
@@ -7,21 +7,21 @@ use super::{Admin, AdminError};
 
 const QUARANTINE: [&str; 3] = ["weir", "v1", "quarantine"];
 
-/// Which messages in quarantine are meant.
+/// A selection of quarantined messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuarantineTarget<'a> {
-    /// All of the subscription.
+    /// All quarantined messages of the subscription.
     All,
-    /// The one of this id: `ledger:entry:partition`, and the number in its batch if that is needed.
+    /// The message with this id: `ledger:entry:partition`, followed by the batch index if needed.
     Message(&'a str),
 }
 
 impl Admin {
-    /// Messages of a topic, all partitions together, that are in quarantine, of one subscription or of all:
-    /// those that follow `next` of an earlier answer, and at most `limit`.
+    /// Lists up to `limit` quarantined messages of a topic, across all its partitions, for one subscription
+    /// or for all. To get the next page, pass the previous page's `next`.
     ///
     /// # Errors
-    /// 404: there is no such topic or subscription. See [`AdminError`].
+    /// 404 if the topic or subscription does not exist. See [`AdminError`].
     pub async fn quarantine(
         &self,
         topic: &str,
@@ -36,10 +36,10 @@ impl Admin {
         self.answer(self.call(Method::GET, &QUARANTINE, &query)).await
     }
 
-    /// One message in quarantine, and what is in it.
+    /// Returns one quarantined message with its content.
     ///
     /// # Errors
-    /// 400: several messages are meant; 404: it is not in quarantine. See [`AdminError`].
+    /// 400 if the id matches several messages. 404 if the message is not quarantined. See [`AdminError`].
     pub async fn quarantined_message(
         &self,
         topic: &str,
@@ -51,10 +51,11 @@ impl Admin {
         self.answer(self.call(Method::GET, &[a, b, c, "message"], &query)).await
     }
 
-    /// Has messages in quarantine judged again, by what is in force.
+    /// Releases quarantined messages, so that the active filters evaluate them again.
     ///
     /// # Errors
-    /// 401: a token is needed; 404: it is not in quarantine; 503: nothing can be stored. See [`AdminError`].
+    /// 401 if a token is required. 404 if the message is not quarantined. 503 if the server cannot write to
+    /// storage. See [`AdminError`].
     pub async fn release_quarantined(
         &self,
         topic: &str,
@@ -64,10 +65,10 @@ impl Admin {
         self.change_quarantine("release", topic, subscription, target).await
     }
 
-    /// Acknowledges messages in quarantine, for good.
+    /// Drops quarantined messages by acknowledging them permanently.
     ///
     /// # Errors
-    /// As [`release_quarantined`](Self::release_quarantined).
+    /// Same as [`release_quarantined`](Self::release_quarantined).
     pub async fn drop_quarantined(
         &self,
         topic: &str,

@@ -6,7 +6,7 @@ use super::model::{Binding, Filter};
 use super::*;
 use crate::testing::soon;
 
-/// A server that takes one request and answers it with these bytes.
+/// A mock server that accepts one request and sends a canned response.
 struct Once {
     listener: TcpListener,
 }
@@ -18,7 +18,7 @@ impl Once {
         (Self { listener }, Admin::new(&url, Some("secret".into())).unwrap())
     }
 
-    /// Gives the request: its first line, its headers in lower case, its body.
+    /// Serves one request and returns its request line, its headers in lower case, and its body.
     async fn answer(self, status: &str, body: &str) -> (String, String, String) {
         let (mut stream, _) = soon(self.listener.accept()).await.unwrap();
         let mut request = Vec::new();
@@ -46,7 +46,7 @@ impl Once {
 }
 
 #[tokio::test]
-async fn a_component_is_sent_with_the_token() {
+async fn register_sends_the_component_and_the_token() {
     let (server, admin) = Once::start().await;
     let answer =
         r#"{"class":"demo.Late","crc32":"00000007","sha256":"ab","unchanged":false,"replaced":true}"#;
@@ -62,14 +62,14 @@ async fn a_component_is_sent_with_the_token() {
 }
 
 #[tokio::test]
-async fn a_configuration_goes_along_in_a_header() {
+async fn short_configuration_is_sent_in_a_header() {
     let (server, admin) = Once::start().await;
     let config = serde_json::json!({ "city": "Köln 🚀", "minutes": 5 });
     let (_, (line, headers, body)) = join!(
         admin.register("demo.Late", Bytes::from_static(b"wasm"), Some(&config), true),
         server.answer("200 OK", "{}")
     );
-    let header = headers.lines().find_map(|line| line.strip_prefix("x-weir-config: ")).expect("it is there");
+    let header = headers.lines().find_map(|line| line.strip_prefix("x-weir-config: ")).expect("the header should be present");
     assert!(header.is_ascii(), "{header}");
     assert_eq!(line, "PUT /weir/v1/extensions/demo.Late?force=true HTTP/1.1");
     // The harness shows headers in lower case.
@@ -79,7 +79,7 @@ async fn a_configuration_goes_along_in_a_header() {
 }
 
 #[tokio::test]
-async fn a_configuration_that_is_too_long_for_a_header_goes_in_front_of_the_component() {
+async fn long_configuration_precedes_the_component_in_the_body() {
     let (server, admin) = Once::start().await;
     let config = serde_json::json!({ "cities": vec!["Köln"; 1000] });
     let (_, (_, headers, body)) = join!(
@@ -88,13 +88,13 @@ async fn a_configuration_that_is_too_long_for_a_header_goes_in_front_of_the_comp
     );
     assert!(!headers.contains("x-weir-config: "), "{headers}");
     let length = headers.lines().find_map(|line| line.strip_prefix("x-weir-config-bytes: "));
-    let length: usize = length.expect("it says how long it is").parse().unwrap();
+    let length: usize = length.expect("the length header should be present").parse().unwrap();
     let (first, rest) = body.split_at(length);
     assert_eq!((serde_json::from_str::<Value>(first).unwrap(), rest), (config, "wasm"));
 }
 
 #[tokio::test]
-async fn a_refusal_gives_the_servers_reason() {
+async fn error_response_reports_the_servers_reason() {
     let (server, admin) = Once::start().await;
     let answer = r#"{"reason":"class demo.Late is bound"}"#;
     let (removed, (line, ..)) =
@@ -106,12 +106,12 @@ async fn a_refusal_gives_the_servers_reason() {
 }
 
 #[tokio::test]
-async fn a_refusal_without_reason_gives_what_there_is() {
+async fn error_response_without_a_reason_falls_back_to_the_body() {
     for (body, reason) in [
         ("", "Not Found"),
         ("no such page", "no such page"),
         (r#"{"x":1}"#, r#"{"x":1}"#),
-        ("<html><body>…</body></html>", "404 Not Found, and an HTML page instead of a reason"),
+        ("<html><body>…</body></html>", "404 Not Found, with an HTML page instead of an error message"),
     ] {
         let (server, admin) = Once::start().await;
         let (answer, _) = join!(admin.extensions(), server.answer("404 Not Found", body));
@@ -139,7 +139,7 @@ async fn names_are_encoded_once_and_listing_properties_twice() {
 }
 
 #[tokio::test]
-async fn partitioned_topics_with_properties_have_a_type_of_their_own() {
+async fn partitioned_topic_with_properties_uses_its_own_content_type() {
     let (server, admin) = Once::start().await;
     let properties = [("env".to_owned(), "prod".to_owned())].into();
     let (made, (line, headers, body)) =
@@ -151,7 +151,7 @@ async fn partitioned_topics_with_properties_have_a_type_of_their_own() {
 }
 
 #[tokio::test]
-async fn bindings_are_written_as_they_are_read() {
+async fn bindings_round_trip() {
     let (server, admin) = Once::start().await;
     let binding = Binding {
         topic: Some("persistent://public/default/flights".into()),
@@ -187,7 +187,7 @@ async fn bindings_are_written_as_they_are_read() {
 }
 
 #[tokio::test]
-async fn what_a_newer_server_says_of_an_extension_is_kept() {
+async fn unknown_extension_fields_are_preserved() {
     let (server, admin) = Once::start().await;
     let answer = r#"{"class":"demo.Late","kinds":["filter"],"form":"component","counts":{"calls":3}}"#;
     let (shown, _) = join!(admin.extension("demo.Late"), server.answer("200 OK", answer));
@@ -196,7 +196,7 @@ async fn what_a_newer_server_says_of_an_extension_is_kept() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told() {
+async fn unreachable_server_is_a_transport_error() {
     let (server, admin) = Once::start().await;
     drop(server);
     let error = admin.tenants().await.unwrap_err();
@@ -205,14 +205,14 @@ async fn nobody_there_is_told() {
 }
 
 #[test]
-fn addresses() {
+fn admin_urls_are_validated() {
     for url in ["", "nonsense", "localhost:", ":8080", "https://localhost:8443", "data:x", "localhost:99999"]
     {
         let error = Admin::new(url, None).unwrap_err().to_string();
         assert!(error.contains("expected http://host:port"), "{url}: {error}");
     }
     let error = Admin::new("pulsar://localhost:6650", None).unwrap_err().to_string();
-    assert!(error.contains("this is where Pulsar clients connect"), "{error}");
+    assert!(error.contains("this is a Pulsar service URL"), "{error}");
     for url in
         ["http://localhost:8080/", "http://localhost", "localhost:8080", "127.0.0.1:8080/", "[::1]:8080"]
     {
@@ -222,7 +222,7 @@ fn addresses() {
 }
 
 #[tokio::test]
-async fn lines_are_read_past_those_of_spaces_and_to_the_end() {
+async fn stream_skips_blank_lines_and_detects_truncation() {
     let (server, admin) = Once::start().await;
     let body = "{\"number\":1,\"text\":\"a\"}\n    \n{\"number\":2}\n{\"numb";
     let (lines, (line, ..)) =
@@ -233,7 +233,7 @@ async fn lines_are_read_past_those_of_spaces_and_to_the_end() {
     assert_eq!((first.number, first.text.as_str()), (1, "a"));
     assert_eq!(lines.next().await.unwrap().map(|line| line.number), Some(2));
     let error = lines.next().await.unwrap_err().to_string();
-    assert!(error.contains("it ends within a line"), "{error}");
+    assert!(error.contains("the stream ended in the middle of a line"), "{error}");
 
     let (server, admin) = Once::start().await;
     let refused = r#"{"reason":"16 others follow log lines"}"#;

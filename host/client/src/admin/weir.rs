@@ -1,4 +1,4 @@
-//! weir's own admin calls.
+//! Admin calls for weir's own API: extensions, bindings and readiness.
 
 use bytes::Bytes;
 use reqwest::Method;
@@ -11,23 +11,23 @@ use super::model::{
 use super::pulsar::namespace;
 use super::{Admin, AdminError, Call, REGISTER_TIMEOUT};
 
-/// The longest configuration that goes along in a header: a longer head is not taken by everything that may stand
-/// before a server. What is longer goes in front of the component.
+/// Maximum length of a configuration that is sent in a header; some proxies reject longer headers. A longer
+/// configuration precedes the component in the body.
 const MAX_CONFIG_HEADER: usize = 4 << 10;
 
-/// The path of extensions.
+/// The path of the extensions endpoint.
 pub(super) const EXTENSIONS: [&str; 3] = ["weir", "v1", "extensions"];
 
 impl Admin {
-    /// Whether the server is ready to serve.
+    /// Checks that the server is ready to serve requests.
     ///
     /// # Errors
-    /// 503: it is not. See [`AdminError`].
+    /// 503 if it is not ready. See [`AdminError`].
     pub async fn ready(&self) -> Result<(), AdminError> {
         self.done(self.call(Method::GET, &["weir", "v1", "ready"], &[])).await
     }
 
-    /// All extensions.
+    /// Lists all extensions.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -35,42 +35,43 @@ impl Admin {
         self.answer(self.call(Method::GET, &EXTENSIONS, &[])).await
     }
 
-    /// One extension.
+    /// Returns the extension with this class name.
     ///
     /// # Errors
-    /// 404: there is none of that class. See [`AdminError`].
+    /// 404 if the class is not registered. See [`AdminError`].
     pub async fn extension(&self, class: &str) -> Result<Extension, AdminError> {
         self.answer(self.call(Method::GET, &extension(class), &[])).await
     }
 
-    /// What a RocketMQ group registered for itself, by its `TOPIC@GROUP`.
+    /// Returns an extension that a RocketMQ consumer group registered for its own use. `scope` is
+    /// `topic@group`.
     ///
     /// # Errors
-    /// 404: there is none. See [`AdminError`].
+    /// 404 if the group has not registered the class. See [`AdminError`].
     pub async fn extension_of_group(&self, class: &str, scope: &str) -> Result<Extension, AdminError> {
         self.answer(self.call(Method::GET, &extension(class), &[("scope", scope)])).await
     }
 
-    /// All topics of a namespace, partitions one by one and non-persistent ones among them, whatever the server's lister
-    /// would show.
+    /// Lists all topics of a namespace, including non-persistent ones, bypassing the server's lister. Each
+    /// partition is listed separately.
     ///
     /// # Errors
-    /// 404: there is no such namespace, or the server is not weir. See [`AdminError`].
+    /// 404 if the namespace does not exist or the server is not weir. See [`AdminError`].
     pub async fn all_topics(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let (tenant, local) = namespace(name)?;
         self.answer(self.call(Method::GET, &["weir", "v1", "topics", tenant, local], &[])).await
     }
 
-    /// The topics of RocketMQ clients, or the one that is named, with their queues and groups.
+    /// Returns all RocketMQ topics, or only `topic`, with their queues and consumer groups.
     ///
     /// # Errors
-    /// 404: there is no such topic. See [`AdminError`].
+    /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn rocketmq_topics(&self, topic: Option<&str>) -> Result<Vec<RocketmqTopic>, AdminError> {
         let query: Vec<_> = topic.map(|topic| ("topic", topic)).into_iter().collect();
         self.answer(self.call(Method::GET, &["weir", "v1", "rocketmq", "topics"], &query)).await
     }
 
-    /// The files of the drop folder that are not in force, and why.
+    /// Lists the files in the plugin directory that are not active, each with the reason.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -78,7 +79,7 @@ impl Admin {
         self.answer(self.call(Method::GET, &["weir", "v1", "refused"], &[])).await
     }
 
-    /// The classes that the configuration of listings or a binding names, and that are not registered.
+    /// Lists the classes that the listing configuration or a binding references but that are not registered.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -86,12 +87,12 @@ impl Admin {
         self.answer(self.call(Method::GET, &["weir", "v1", "missing"], &[])).await
     }
 
-    /// Registers a component, and the configuration that is to go with it: both or neither. With `force`, also
-    /// one that was taken back before. Returns when it is in force.
+    /// Registers a component and, atomically with it, an optional configuration. With `force`, the server
+    /// also accepts an artifact that was rolled back earlier. Returns once the component is active.
     ///
     /// # Errors
-    /// 401: a token is needed; 409, 413, 415, 422: it is refused, and the one in force stays. See
-    /// [`AdminError`].
+    /// 401 if a token is required. 409, 413, 415 or 422 if the component is rejected; the active version then
+    /// stays unchanged. See [`AdminError`].
     pub async fn register(
         &self,
         class: &str,
@@ -103,28 +104,32 @@ impl Admin {
         self.answer(self::artifact(call, artifact, config)).await
     }
 
-    /// Removes an extension; with `force`, even if bindings use it.
+    /// Removes an extension. With `force`, removes it even if bindings use it.
     ///
     /// # Errors
-    /// 404: there is none; 409: bindings use it. See [`AdminError`].
+    /// 404 if the class is not registered. 409 if bindings use it. See [`AdminError`].
     pub async fn remove_extension(&self, class: &str, force: bool) -> Result<(), AdminError> {
         self.done(self.call(Method::DELETE, &extension(class), forced(force))).await
     }
 
-    /// Takes away what a RocketMQ group, `topic@group`, registered for itself.
+    /// Removes an extension that a RocketMQ consumer group registered for its own use. `scope` is
+    /// `topic@group`.
     ///
     /// # Errors
-    /// 404: it has none of that class. See [`AdminError`].
+    /// 404 if the group has not registered the class. See [`AdminError`].
     pub async fn remove_from_group(&self, class: &str, scope: &str) -> Result<(), AdminError> {
         self.done(self.call(Method::DELETE, &extension(class), &[("scope", scope)])).await
     }
 
-    /// Goes back to the version before. The one that is in force is not taken again unless it is forced. With `force` also
-    /// if the version before does not take what a binding brings: its messages wait then.
+    /// Rolls a class back to its previous version. The version that was rolled back can be registered again
+    /// only with `force`.
+    ///
+    /// With `force`, the rollback proceeds even if the previous version rejects a binding's configuration.
+    /// That binding's messages then wait.
     ///
     /// # Errors
-    /// 404: there is none of that class; 409: no version before is kept; 422: it cannot be used any more. See
-    /// [`AdminError`].
+    /// 404 if the class is not registered. 409 if no previous version is retained. 422 if the previous
+    /// version is no longer usable. See [`AdminError`].
     pub async fn roll_back_extension(&self, class: &str, force: bool) -> Result<RolledBack, AdminError> {
         let [a, b, c] = EXTENSIONS;
         let mut call = self.call(Method::POST, &[a, b, c, class, "rollback"], forced(force));
@@ -132,11 +137,12 @@ impl Admin {
         self.answer(call).await
     }
 
-    /// The last lines that a class has logged, at most `n`; with `follow`, and those that it logs from then
-    /// on, until the server ends it.
+    /// Returns the last `n` lines of a class's log. With `follow`, the stream continues with new lines until
+    /// the server ends it.
     ///
     /// # Errors
-    /// 404: there is none of that class; 503: too many follow already. See [`AdminError`].
+    /// 404 if the class is not registered. 503 if too many clients are already following logs. See
+    /// [`AdminError`].
     pub async fn extension_logs(
         &self,
         class: &str,
@@ -149,10 +155,10 @@ impl Admin {
         self.lines(call).await
     }
 
-    /// The configuration of a class.
+    /// Returns the configuration of a class.
     ///
     /// # Errors
-    /// 404: there is none of that class. See [`AdminError`].
+    /// 404 if the class is not registered. See [`AdminError`].
     pub async fn extension_config(&self, class: &str) -> Result<Value, AdminError> {
         self.answer(self.call(Method::GET, &config(class), &[])).await
     }
@@ -160,20 +166,20 @@ impl Admin {
     /// Sets the configuration of a class.
     ///
     /// # Errors
-    /// 409: the configuration file sets it; 422: the extension refuses it. See [`AdminError`].
+    /// 409 if the server's configuration file sets it. 422 if the extension rejects it. See [`AdminError`].
     pub async fn set_extension_config(&self, class: &str, value: &Value) -> Result<(), AdminError> {
         self.done(self.call(Method::PUT, &config(class), &[]).json(value)).await
     }
 
-    /// Takes the configuration of a class back.
+    /// Removes the configuration of a class.
     ///
     /// # Errors
-    /// 409: the configuration file sets it. See [`AdminError`].
+    /// 409 if the server's configuration file sets it. See [`AdminError`].
     pub async fn remove_extension_config(&self, class: &str) -> Result<(), AdminError> {
         self.done(self.call(Method::DELETE, &config(class), &[])).await
     }
 
-    /// All bindings.
+    /// Lists all bindings.
     ///
     /// # Errors
     /// See [`AdminError`].
@@ -181,18 +187,20 @@ impl Admin {
         self.answer(self.call(Method::GET, &["weir", "v1", "bindings"], &[])).await
     }
 
-    /// Sets the binding of its topic or pattern and its subscription.
+    /// Creates or replaces the binding for the topic or pattern and the subscription in `binding`.
     ///
     /// # Errors
-    /// 409: the configuration file sets it; 422: it is none. See [`AdminError`].
+    /// 409 if the server's configuration file defines that binding. 422 if the binding is invalid. See
+    /// [`AdminError`].
     pub async fn put_binding(&self, binding: &Binding) -> Result<(), AdminError> {
         self.done(self.call(Method::PUT, &["weir", "v1", "bindings"], &[]).json(binding)).await
     }
 
-    /// Removes the binding of the same topic or pattern and the same subscription.
+    /// Removes the binding that has the same topic, pattern or group and the same subscription as `binding`.
     ///
     /// # Errors
-    /// 404: there is none; 409: the configuration file sets it. See [`AdminError`].
+    /// 404 if there is no such binding. 409 if the server's configuration file defines it. See
+    /// [`AdminError`].
     pub async fn remove_binding(&self, binding: &Binding) -> Result<(), AdminError> {
         let named = [
             ("topic", &binding.topic),
@@ -206,8 +214,8 @@ impl Admin {
     }
 }
 
-/// A call with a component as its body, and a configuration that goes with it: in a header, or in front of the
-/// component if it is too long for one.
+/// Sets a component as the request body. The configuration goes in a header, or precedes the component in the
+/// body if it is too long for one.
 pub(super) fn artifact(mut call: Call, artifact: Bytes, config: Option<&Value>) -> Call {
     call.timeout = REGISTER_TIMEOUT;
     call.headers.push(("Content-Type", "application/wasm".to_owned()));
@@ -227,7 +235,8 @@ pub(super) fn artifact(mut call: Call, artifact: Bytes, config: Option<&Value>) 
     call
 }
 
-/// JSON that may stand in a header: what is not ASCII can only be in texts, where JSON has an escape for it.
+/// Serializes JSON as ASCII for use in a header. Non-ASCII characters occur only in strings, where they can
+/// be escaped.
 fn ascii(json: &Value) -> String {
     let mut text = String::new();
     for c in json.to_string().chars() {

@@ -1,4 +1,4 @@
-//! Why a message was not delivered, and what filters decide.
+//! Admin calls for message diagnosis and filter traces.
 
 use reqwest::Method;
 
@@ -6,24 +6,24 @@ use super::lines::Lines;
 use super::model::{TraceLine, WhyMessage};
 use super::{Admin, AdminError};
 
-/// Which decisions are followed: all of them where nothing is said.
+/// The decisions that a trace includes. The default includes all of them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TraceOptions<'a> {
-    /// About messages of this topic, all partitions.
+    /// Only messages of this topic, across all its partitions.
     pub topic: Option<&'a str>,
-    /// For this subscription.
+    /// Only this subscription.
     pub subscription: Option<&'a str>,
-    /// By chains that have this class.
+    /// Only chains that contain this class.
     pub class: Option<&'a str>,
-    /// One of so many; 0 and 1 are all.
+    /// Includes one in every `sample` decisions. 0 and 1 include all.
     pub sample: u64,
 }
 
 impl Admin {
-    /// Follows what filters decide from now on, until the server ends it.
+    /// Streams filter decisions as they are made, until the server ends the stream.
     ///
     /// # Errors
-    /// 422: too many follow already. See [`AdminError`].
+    /// 422 if too many traces are already running. See [`AdminError`].
     pub async fn trace(&self, options: &TraceOptions<'_>) -> Result<Lines<TraceLine>, AdminError> {
         let sample = options.sample.to_string();
         let TraceOptions { topic, subscription, class, .. } = *options;
@@ -34,12 +34,12 @@ impl Admin {
         self.lines(self.call(Method::GET, &["weir", "v1", "filter", "trace"], &query)).await
     }
 
-    /// Where a message is, as a subscription sees it, and what filters decided about it; with `again`, also what they
-    /// say of it now. Nothing is delivered by that.
+    /// Diagnoses a message: returns its delivery state in a subscription and the filters' decisions on it.
+    /// With `again`, the server also evaluates the message again as a dry run, which delivers nothing.
     ///
     /// # Errors
-    /// 404: there is no such topic, subscription or message; 422: the entry is a batch, and its message is not named;
-    /// 504: a filter takes too long. See [`AdminError`].
+    /// 404 if the topic, subscription or message does not exist. 422 if the entry is a batch and the id has
+    /// no batch index. 504 if a filter times out. See [`AdminError`].
     pub async fn why(
         &self,
         topic: &str,

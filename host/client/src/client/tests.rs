@@ -9,14 +9,14 @@ use weir_wire::pulsar::command::{
 use super::*;
 use crate::testing::{Peer, Server};
 
-/// A client and the server's end of its connection.
+/// Connects a client and returns it with the server's end of the connection.
 async fn connected(server: &Server) -> (Client, Peer<TcpStream>) {
     let (client, peer) = join!(Client::connect(&server.url, ClientOptions::default()), server.accept());
     (client.unwrap(), peer)
 }
 
 #[tokio::test]
-async fn properties_go_with_a_listing() {
+async fn listing_request_carries_properties() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let properties = [("env".to_owned(), "prod".to_owned()), ("region".to_owned(), "us-west".to_owned())];
@@ -28,7 +28,7 @@ async fn properties_go_with_a_listing() {
         Some("3b616a66"),
     );
     let (list, ()) = join!(listing, async {
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("no listing") };
+        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected GET_TOPICS_OF_NAMESPACE") };
         assert_eq!(asked.namespace, "public/default");
         assert_eq!(asked.mode(), TopicsMode::All);
         assert_eq!(asked.topics_pattern(), "persistent://public/default/.*");
@@ -53,30 +53,30 @@ async fn properties_go_with_a_listing() {
 }
 
 #[tokio::test]
-async fn a_listing_that_fails_is_an_error_and_no_list() {
+async fn failed_listing_returns_an_error() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let listing = client.topics_of_namespace("t/n", TopicsMode::Persistent, None, &[], None);
     let (list, ()) = join!(listing, async {
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("no listing") };
+        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected GET_TOPICS_OF_NAMESPACE") };
         peer.send(CommandError {
             request_id: asked.request_id,
             error: ServerError::MetadataError.into(),
-            message: "lister broke".into(),
+            message: "lister failed".into(),
         })
         .await;
     });
     let error = list.unwrap_err();
-    assert_eq!(error.to_string(), "listing the topics was refused: lister broke");
+    assert_eq!(error.to_string(), "listing topics failed: lister failed");
 }
 
 #[tokio::test]
-async fn partitions_have_names() {
+async fn partitions_returns_partition_names() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let (names, ()) = join!(client.partitions("persistent://t/n/x", false), async {
         let Some(Frame::Simple(Command::PartitionedTopicMetadata(asked))) = peer.next().await else {
-            panic!("no question for partitions")
+            panic!("expected PARTITIONED_METADATA")
         };
         assert!(!asked.metadata_auto_creation_enabled());
         peer.send(CommandPartitionedTopicMetadataResponse {
@@ -91,12 +91,12 @@ async fn partitions_have_names() {
 }
 
 #[tokio::test]
-async fn an_absent_answer_is_a_failure() {
+async fn missing_response_field_is_a_failure() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let (names, ()) = join!(client.partitions("x", true), async {
         let Some(Frame::Simple(Command::PartitionedTopicMetadata(asked))) = peer.next().await else {
-            panic!("no question for partitions")
+            panic!("expected PARTITIONED_METADATA")
         };
         peer.send(CommandPartitionedTopicMetadataResponse {
             request_id: asked.request_id,
@@ -107,11 +107,11 @@ async fn an_absent_answer_is_a_failure() {
         .await;
     });
     let error = names.unwrap_err();
-    assert_eq!(error.to_string(), "asking for the topic's partitions was refused: bad name");
+    assert_eq!(error.to_string(), "fetching partition metadata failed: bad name");
 }
 
 #[tokio::test]
-async fn a_redirect_is_followed() {
+async fn lookup_follows_redirects() {
     let (first, second) = (Server::start().await, Server::start().await);
     let (client, mut peer) = connected(&first).await;
     let answer = |request_id, to: &Server, response: LookupType| CommandLookupTopicResponse {
@@ -122,12 +122,12 @@ async fn a_redirect_is_followed() {
         ..Default::default()
     };
     let (connection, _open) = join!(client.connection_for("x"), async {
-        let Some(Frame::Simple(Command::LookupTopic(asked))) = peer.next().await else { panic!("no lookup") };
+        let Some(Frame::Simple(Command::LookupTopic(asked))) = peer.next().await else { panic!("expected LOOKUP") };
         assert!(!asked.authoritative());
         peer.send(answer(asked.request_id, &second, LookupType::Redirect)).await;
         let mut other = second.accept().await;
         let Some(Frame::Simple(Command::LookupTopic(asked))) = other.next().await else {
-            panic!("no lookup")
+            panic!("expected LOOKUP")
         };
         assert!(asked.authoritative());
         other.send(answer(asked.request_id, &second, LookupType::Connect)).await;
@@ -138,7 +138,7 @@ async fn a_redirect_is_followed() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_with_the_address() {
+async fn connect_error_names_the_address() {
     let server = Server::start().await;
     let url = server.url.clone();
     drop(server);
@@ -153,7 +153,7 @@ fn check(url: &str, expected: &[&str]) {
 }
 
 #[test]
-fn service_addresses() {
+fn service_urls_are_parsed() {
     check("pulsar://localhost:6650", &["localhost:6650"]);
     check("localhost:6650", &["localhost:6650"]);
     check("a:1,[::1]:2", &["a:1", "[::1]:2"]);
@@ -164,17 +164,17 @@ fn service_addresses() {
 }
 
 #[test]
-fn what_is_no_service_address() {
+fn invalid_service_urls_are_rejected() {
     for url in ["", "localhost", "a:1,b", "http://localhost:8080", "pulsar://", "pulsar://a/b", "pulsar://:1"]
     {
         let error = hosts(url).unwrap_err();
         assert!(error.to_string().contains("expected pulsar://host:port"), "{url}: {error}");
     }
-    assert!(hosts("pulsar+ssl://a:6651").unwrap_err().to_string().contains("TLS is not spoken"));
+    assert!(hosts("pulsar+ssl://a:6651").unwrap_err().to_string().contains("TLS is not supported"));
 }
 
 #[test]
-fn partitions_by_name() {
+fn partition_index_is_parsed_from_the_name() {
     assert_eq!(partition_of("persistent://t/n/x-partition-12"), 12);
     assert_eq!(partition_of("persistent://t/n/x"), -1);
     assert_eq!(partition_of("persistent://t/n/x-partition-"), -1);

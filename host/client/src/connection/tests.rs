@@ -16,7 +16,7 @@ fn hello() -> Hello {
     Hello { token: None, proxy_to: None, timeout: long, keep_alive: long }
 }
 
-/// A connection past its handshake, and the server's end of it.
+/// Opens a connection and returns it with the server's end.
 async fn connected(hello: Hello) -> (Connection, Peer<DuplexStream>) {
     let (ours, theirs) = duplex(1 << 20);
     let mut peer = Peer::new(theirs);
@@ -29,7 +29,7 @@ fn unsubscribe(request_id: u64) -> CommandUnsubscribe {
     CommandUnsubscribe { consumer_id: 1, request_id, force: None }
 }
 
-/// The id of the request that comes next.
+/// Returns the id of the next request.
 async fn request_id(peer: &mut Peer<DuplexStream>) -> u64 {
     match peer.command().await {
         Command::Unsubscribe(request) => request.request_id,
@@ -43,22 +43,22 @@ fn success(request_id: u64) -> CommandSuccess {
 }
 
 #[tokio::test]
-async fn the_server_says_what_it_takes() {
+async fn handshake_negotiates_limits_and_protocol_version() {
     let (connection, _peer) = connected(hello()).await;
     assert_eq!(connection.max_message_size, 1 << 20);
     assert_eq!(connection.protocol_version, 21);
 }
 
 #[tokio::test]
-async fn a_token_is_sent_and_sent_again_when_asked_for() {
+async fn token_is_sent_on_connect_and_on_auth_challenge() {
     let (ours, theirs) = duplex(1 << 20);
     let mut peer = Peer::new(theirs);
     let server = async {
-        let Some(Frame::Simple(Command::Connect(connect))) = peer.next().await else { panic!("no CONNECT") };
+        let Some(Frame::Simple(Command::Connect(connect))) = peer.next().await else { panic!("expected CONNECT") };
         assert_eq!(connect.auth_method_name(), "token");
         assert_eq!(connect.auth_data.unwrap(), "secret");
         peer.send(CommandAuthChallenge::default()).await;
-        let Command::AuthResponse(response) = peer.command().await else { panic!("no AUTH_RESPONSE") };
+        let Command::AuthResponse(response) = peer.command().await else { panic!("expected AUTH_RESPONSE") };
         assert_eq!(response.response.unwrap().auth_data.unwrap(), "secret");
         peer.send(CommandConnected { server_version: "s".into(), ..Default::default() }).await;
     };
@@ -68,7 +68,7 @@ async fn a_token_is_sent_and_sent_again_when_asked_for() {
 }
 
 #[tokio::test]
-async fn a_refused_handshake_says_why() {
+async fn rejected_handshake_reports_the_reason() {
     let (ours, theirs) = duplex(1 << 20);
     let mut peer = Peer::new(theirs);
     peer.send(CommandError {
@@ -78,12 +78,12 @@ async fn a_refused_handshake_says_why() {
     })
     .await;
     let error = Connection::open(ours, hello()).await.unwrap_err();
-    assert_eq!(error.to_string(), "connecting was refused: no such token");
+    assert_eq!(error.to_string(), "connecting failed: no such token");
     assert!(error.is_permanent());
 }
 
 #[tokio::test]
-async fn a_silent_server_does_not_hold_the_handshake() {
+async fn handshake_times_out() {
     let (ours, _theirs) = duplex(1 << 20);
     let hello = Hello { timeout: Duration::from_millis(10), ..hello() };
     let error = soon(Connection::open(ours, hello)).await.unwrap_err();
@@ -91,7 +91,7 @@ async fn a_silent_server_does_not_hold_the_handshake() {
 }
 
 #[tokio::test]
-async fn answers_find_their_requests() {
+async fn responses_are_matched_to_their_requests() {
     let (connection, mut peer) = connected(hello()).await;
     let server = async {
         let (first, second) = (request_id(&mut peer).await, request_id(&mut peer).await);
@@ -110,11 +110,11 @@ async fn answers_find_their_requests() {
     );
     assert!(matches!(first, Ok(Command::Success(_))));
     let error = second.unwrap_err().to_string();
-    assert_eq!(error, "asking for the last message was refused: Consumer not found");
+    assert_eq!(error, "fetching the last message id failed: Consumer not found");
 }
 
 #[tokio::test]
-async fn a_request_is_given_up_in_time_and_its_answer_passed_over() {
+async fn request_times_out_and_its_late_response_is_ignored() {
     let (connection, mut peer) = connected(Hello { timeout: Duration::from_millis(10), ..hello() }).await;
     let error = connection.request(unsubscribe).await.unwrap_err();
     assert!(matches!(error, Error::Timeout { request: "UNSUBSCRIBE", .. }), "{error}");
@@ -126,24 +126,24 @@ async fn a_request_is_given_up_in_time_and_its_answer_passed_over() {
 }
 
 #[tokio::test]
-async fn a_ping_is_answered() {
+async fn ping_is_answered_with_pong() {
     let (_connection, mut peer) = connected(hello()).await;
     peer.send(CommandPing {}).await;
     assert_eq!(peer.next().await, Some(Frame::Simple(CommandPong {}.into())));
 }
 
 #[tokio::test]
-async fn a_server_that_falls_silent_is_asked_and_given_up() {
+async fn silent_server_is_pinged_and_then_disconnected() {
     let (connection, mut peer) = connected(Hello { keep_alive: Duration::from_millis(20), ..hello() }).await;
     assert_eq!(peer.next().await, Some(Frame::Simple(CommandPing {}.into())));
-    // The next request is never answered: its end is that of the connection.
+    // This request gets no response, so it fails when the connection closes.
     let error = soon(connection.request(unsubscribe)).await.unwrap_err();
-    assert_eq!(error.to_string(), "the connection ended: the server was silent for 20ms");
+    assert_eq!(error.to_string(), "connection closed: the server sent nothing for 20ms");
     assert!(connection.is_closed());
 }
 
 #[tokio::test]
-async fn everyone_who_waits_is_told_of_the_end() {
+async fn disconnect_fails_requests_and_closes_channels() {
     let (connection, mut peer) = connected(hello()).await;
     let mut deliveries = connection.add_consumer(1, 1).unwrap();
     let mut receipts = connection.add_producer(1, 1).unwrap();
@@ -160,7 +160,7 @@ async fn everyone_who_waits_is_told_of_the_end() {
 }
 
 #[tokio::test]
-async fn an_error_without_request_ends_the_connection() {
+async fn error_without_a_request_id_closes_the_connection() {
     let (connection, mut peer) = connected(hello()).await;
     let server = async {
         request_id(&mut peer).await;
@@ -172,11 +172,11 @@ async fn an_error_without_request_ends_the_connection() {
         .await;
     };
     let (answer, ()) = join!(connection.request(unsubscribe), server);
-    assert_eq!(answer.unwrap_err().to_string(), "the connection ended: too many connections");
+    assert_eq!(answer.unwrap_err().to_string(), "connection closed: too many connections");
 }
 
 #[tokio::test]
-async fn what_is_no_frame_ends_the_connection() {
+async fn invalid_frame_closes_the_connection() {
     let (connection, mut peer) = connected(hello()).await;
     peer.send_bytes(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let error = soon(connection.request(unsubscribe)).await.unwrap_err();
@@ -184,7 +184,7 @@ async fn what_is_no_frame_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn a_server_cannot_send_more_than_was_permitted() {
+async fn exceeding_permits_closes_the_connection() {
     let (connection, mut peer) = connected(hello()).await;
     let mut deliveries = connection.add_consumer(7, 2).unwrap();
     for entry_id in 0..3 {
@@ -192,12 +192,12 @@ async fn a_server_cannot_send_more_than_was_permitted() {
         peer.send_entry(CommandMessage { consumer_id: 7, message_id, ..Default::default() }, b"entry").await;
     }
     let error = soon(connection.request(unsubscribe)).await.unwrap_err();
-    assert_eq!(error.to_string(), "the connection ended: more was sent to consumer 7 than it has permitted");
+    assert_eq!(error.to_string(), "connection closed: the server exceeded the permits of consumer 7");
     assert_eq!(deliveries.recv().await.unwrap().entry, "entry");
 }
 
 #[tokio::test]
-async fn unknown_commands_are_passed_over() {
+async fn unknown_commands_are_ignored() {
     let (connection, mut peer) = connected(hello()).await;
     peer.send_bytes(&[0, 0, 0, 7, 0, 0, 0, 3, 8, 0xe7, 7]).await;
     peer.send(CommandFlow { consumer_id: 9, message_permits: 1 }).await;
@@ -210,7 +210,7 @@ async fn unknown_commands_are_passed_over() {
 }
 
 #[tokio::test]
-async fn the_last_handle_closes_the_connection_after_what_was_sent() {
+async fn dropping_the_last_handle_flushes_and_closes() {
     let (connection, mut peer) = connected(hello()).await;
     let other = connection.clone();
     drop(connection);

@@ -1,7 +1,8 @@
-//! Partitions that are added to topics while they are consumed.
+//! Discovery of partitions that are added to a topic while it is consumed.
 //!
-//! Servers do not tell of them, so topics are asked now and then, as all clients do. What is added is consumed from its
-//! first message on: some may have come before it was found.
+//! Servers do not announce new partitions, so the consumer polls for them like other Pulsar clients. A new
+//! partition is consumed from its first message, because messages may have been published before it was
+//! discovered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use weir_wire::pulsar::command::InitialPosition;
 use super::{Consumer, Started, Starter};
 use crate::error::Error;
 
-/// Partitioned topics, and how many partitions of each have been subscribed.
+/// The number of subscribed partitions of each partitioned topic.
 pub(super) type Partitioned = Mutex<BTreeMap<String, usize>>;
 
-/// A partition that is new, and its topic.
+/// A topic's name and the subscription to its new partition.
 pub(super) type Added = (String, Started);
 
 impl Consumer {
-    /// Looks for partitions of these topics from now on, beyond those that there are.
+    /// Starts polling these topics for partitions beyond the given counts.
     pub(super) fn look_for_partitions(&mut self, partitioned: Vec<(String, usize)>) {
         if partitioned.is_empty() {
             return;
@@ -33,7 +34,7 @@ impl Consumer {
         }
     }
 
-    /// Takes in a partition, unless its topic was given up meanwhile.
+    /// Attaches a new partition, unless its topic was closed in the meantime.
     pub(super) fn take_in(&mut self, (topic, started): Added) {
         if self.partitioned.lock().contains_key(&topic) {
             self.attach(started);
@@ -41,7 +42,7 @@ impl Consumer {
     }
 }
 
-/// Works until the consumer is gone.
+/// Polls for new partitions until the consumer is dropped.
 async fn follow(starter: Starter, partitioned: Arc<Partitioned>, adding: mpsc::Sender<Added>) {
     loop {
         tokio::select! {
@@ -51,7 +52,7 @@ async fn follow(starter: Starter, partitioned: Arc<Partitioned>, adding: mpsc::S
         let known = partitioned.lock().clone();
         for (topic, partitions) in known {
             if let Err(error) = add(&starter, &partitioned, &adding, &topic, partitions).await {
-                info!(topic, %error, "partitions that were added are not consumed yet");
+                info!(topic, %error, "cannot consume new partitions yet; will retry");
             }
         }
     }
@@ -70,7 +71,7 @@ async fn add(
         if let Some(partitions) = partitioned.lock().get_mut(topic) {
             *partitions = index + 1;
         }
-        // If the consumer is gone, so is what was started.
+        // If the consumer was dropped, dropping the new subscription closes it.
         drop(adding.send((topic.to_owned(), started)).await);
     }
     Ok(())

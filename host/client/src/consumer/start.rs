@@ -1,4 +1,4 @@
-//! Subscribing to topics for a consumer, several at a time, and what they share.
+//! Concurrent subscribing to a consumer's topics, and the permit budget that they share.
 
 use std::collections::VecDeque;
 use std::panic::resume_unwind;
@@ -16,20 +16,20 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::message::ReceivedMessage;
 
-/// Subscribes to topics for a consumer.
+/// Subscribes to topics on behalf of a consumer.
 #[derive(Clone, Debug)]
 pub(crate) struct Starter {
     pub(super) client: Client,
     pub(super) subscription: String,
     pub(crate) options: ConsumerOptions,
-    /// The next number of a topic.
+    /// The next source number.
     numbers: Arc<AtomicUsize>,
     room: Arc<Room>,
-    /// Weak, so that the channel ends with the last topic.
+    /// Weak, so that the channel closes when the last topic ends.
     messages: mpsc::WeakSender<Result<ReceivedMessage, Error>>,
 }
 
-/// A topic that is subscribed. Dropped before it is attached, it is closed.
+/// A subscribed topic that is not yet attached to its consumer. Dropping it closes the topic's consumer.
 #[derive(Debug)]
 pub(crate) struct Started {
     number: usize,
@@ -38,9 +38,9 @@ pub(crate) struct Started {
 }
 
 impl Started {
-    /// Lets its messages come; gives the number that they bear.
+    /// Starts delivery, and returns the source with the number that its messages carry.
     pub(super) fn attach(self) -> (usize, Source) {
-        // Its task is gone only with the runtime.
+        // This fails only if the runtime is shutting down.
         let _gone = self.attached.send(());
         (self.number, self.source)
     }
@@ -58,7 +58,7 @@ impl Starter {
         Self { client, subscription, options, numbers: Arc::default(), room, messages }
     }
 
-    /// Asks for the partitions of a topic, as [`Client::partitions`] does; gives its name with them.
+    /// Calls [`Client::partitions`] and returns the result with the topic's name.
     pub(super) fn partitions(
         &self,
         topic: String,
@@ -70,8 +70,11 @@ impl Starter {
         }
     }
 
-    /// Subscribes to a topic that is not partitioned, or a partition; gives its name with what came of that. It has its
-    /// share of the consumer's room at once, so that topics that are started together know of each other.
+    /// Subscribes to a non-partitioned topic or a single partition, and returns the result with the topic's
+    /// name.
+    ///
+    /// The topic joins the permit budget before the future is polled, so topics that are subscribed together
+    /// get equal shares from the start.
     pub(crate) fn start(
         &self,
         topic: &str,
@@ -108,24 +111,25 @@ async fn subscribe(
     let task = Task::start(subject, messages, subscribed, ending).await?;
     let (attached, is_attached) = oneshot::channel();
     tokio::spawn(async move {
-        // No message may come whose topic the consumer does not know yet. Given up instead, it finds that out itself.
+        // Deliver no message until the consumer has attached the topic. If the topic is dropped instead, the
+        // task detects that itself.
         drop(is_attached.await);
         task.run().await;
     });
     Ok(Started { number, source: Source { topic, id, connection, close, closing }, attached })
 }
 
-/// How many messages the topics of a consumer may have under way.
+/// The limits on messages in flight for a consumer's topics.
 #[derive(Debug)]
 struct Room {
-    /// Each.
+    /// The limit per topic.
     each: u32,
-    /// All.
+    /// The limit across all topics.
     together: u32,
     topics: AtomicU32,
 }
 
-/// A topic's share of the room, until it is dropped.
+/// A topic's share of the permit budget, released on drop.
 #[derive(Debug)]
 pub(super) struct Share(Arc<Room>);
 
@@ -135,7 +139,8 @@ impl Share {
         Self(Arc::clone(room))
     }
 
-    /// How many messages that is now: less when topics come, more when they go. At least 1.
+    /// Returns the current share in messages, at least 1. It shrinks when topics are added and grows when
+    /// they are removed.
     pub(super) fn messages(&self) -> u32 {
         let topics = self.0.topics.load(Ordering::Relaxed).max(1);
         self.0.each.min(self.0.together / topics).max(1)
@@ -148,10 +153,11 @@ impl Drop for Share {
     }
 }
 
-/// How many requests of a kind are under way: a server answers others meanwhile.
+/// Maximum number of concurrent requests of one kind, so that the server can still respond to other requests.
 const AT_ONCE: usize = 16;
 
-/// Futures that run side by side, [`AT_ONCE`] at a time. Dropped, all of them end where they are.
+/// A queue of futures, of which at most [`MAX_CONCURRENT_REQUESTS`] run concurrently. Dropping it cancels all
+/// of them.
 pub(crate) struct AtOnce<T> {
     waiting: VecDeque<Pin<Box<dyn Future<Output = T> + Send>>>,
     running: JoinSet<T>,
@@ -166,7 +172,8 @@ impl<T: Send + 'static> AtOnce<T> {
         self.waiting.push_back(Box::pin(future));
     }
 
-    /// What the next one gives that ends; `None` if there is none. Safe to drop and call again.
+    /// Returns the output of the next future to complete, or `None` if there are none. This method is cancel
+    /// safe.
     pub(crate) async fn next(&mut self) -> Option<T> {
         loop {
             while self.running.len() < AT_ONCE
@@ -176,7 +183,8 @@ impl<T: Send + 'static> AtOnce<T> {
             }
             match self.running.join_next().await? {
                 Ok(given) => return Some(given),
-                // Else the runtime ends, and whoever waits here with it.
+                // Propagate a panic. Any other join error means that the runtime is shutting down, which also
+                // ends the caller.
                 Err(error) => drop(error.try_into_panic().map(|panic| resume_unwind(panic))),
             }
         }

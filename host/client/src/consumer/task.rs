@@ -1,4 +1,4 @@
-//! The task behind a topic's or partition's subscription.
+//! The consumer task for one topic or partition.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,26 +21,26 @@ use crate::connection::{Connection, Delivered};
 use crate::error::Error;
 use crate::message::{BatchAcks, MessageId, ReceivedMessage};
 
-/// What is subscribed, and by whom.
+/// The parameters of one topic's subscription.
 #[derive(Debug)]
 pub(super) struct Subject {
     pub(super) client: Client,
     pub(super) topic: Arc<str>,
     pub(super) subscription: String,
     pub(super) id: u64,
-    /// Its number among the consumer's topics.
+    /// The topic's source number within its consumer.
     pub(super) source: usize,
     pub(super) options: ConsumerOptions,
-    /// How many messages may be under way.
+    /// The topic's share of the permit budget.
     pub(super) share: Share,
 }
 
-/// How a task learns that it is to end.
+/// The signals that stop a task.
 #[derive(Debug)]
 pub(super) struct Ending {
-    /// The order to close, given before the consumer stops to receive. Dropped with the consumer.
+    /// The close request, sent before the consumer stops receiving. The sender is dropped with the consumer.
     pub(super) ordered: oneshot::Receiver<Closed>,
-    /// The consumer is being closed: a subscription that ends is not taken up again.
+    /// Set while the consumer is closing, so that the task does not subscribe again.
     pub(super) closing: Arc<AtomicBool>,
 }
 
@@ -52,24 +52,24 @@ pub(super) struct Task {
     connection: Connection,
     deliveries: mpsc::Receiver<Delivered>,
     ending: Ending,
-    /// Permits that the server has; below zero when a batch was larger than what was left.
+    /// Permits that the server still holds. Negative if a batch was larger than the remaining permits.
     permits: i64,
-    /// The highest entry that was handed on.
+    /// The highest entry id passed to the consumer.
     last: Option<MessageIdData>,
 }
 
-/// From this version of the protocol on servers take [`any_schema`].
+/// The first protocol version in which servers accept [`any_schema`].
 const ANY_SCHEMA: i32 = 21;
 
-/// The first pause before another try to subscribe; it doubles up to [`LAST_PAUSE`].
+/// Initial backoff between attempts to subscribe. It doubles up to [`MAX_BACKOFF`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LAST_PAUSE: Duration = Duration::from_secs(10);
 
 impl Task {
-    /// Subscribes, and lets the first messages come.
+    /// Subscribes and grants the initial permits.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// Fails if the server rejects the subscription.
     pub(super) async fn start(
         subject: Subject,
         messages: mpsc::Sender<Result<ReceivedMessage, Error>>,
@@ -81,14 +81,14 @@ impl Task {
         Ok(Self { subject, messages, subscribed, connection, deliveries, ending, permits, last: None })
     }
 
-    /// Works until the consumer is dropped or closed, or subscribing again is refused for good.
+    /// Runs until the consumer is dropped or closed, or subscribing again fails permanently.
     pub(super) async fn run(mut self) {
         let order = loop {
             tokio::select! {
                 order = &mut self.ending.ordered => break order.ok(),
                 delivered = self.deliveries.recv() => match delivered {
                     Some(delivered) => if let Err(order) = self.take(delivered).await { break order },
-                    // What is there to close is closed when the order comes.
+                    // Do not subscribe again; wait for the close request.
                     None if self.ending.closing.load(Ordering::Relaxed) => {
                         break (&mut self.ending.ordered).await.ok();
                     }
@@ -104,14 +104,15 @@ impl Task {
         self.close(order).await;
     }
 
-    /// Hands on the messages of an entry, and gives back their permits. The order to close comes back as an error.
+    /// Passes an entry's messages to the consumer and returns their permits to the server. Returns `Err` with
+    /// the close request if the consumer closes.
     async fn take(&mut self, delivered: Delivered) -> Result<(), Option<Closed>> {
         let (received, permits) = match self.subject.messages(&delivered) {
             Ok(read) => read,
             Err(error) => (vec![Err(error)], 1),
         };
         for message in received {
-            // A consumer that receives nothing may give up the topic all the same.
+            // Handle a close request even while the channel is full.
             tokio::select! {
                 sent = self.messages.send(message) => if sent.is_err() {
                     return Err((&mut self.ending.ordered).await.ok());
@@ -119,11 +120,11 @@ impl Task {
                 order = &mut self.ending.ordered => return Err(order.ok()),
             }
         }
-        // A message that a filter held back arrives late, and may have a negative entry id.
+        // A message that a filter withheld or rescheduled arrives late, and may have a negative entry id.
         let order = |id: &MessageIdData| (id.ledger_id, id.entry_id.cast_signed());
         self.last = self.last.take().into_iter().chain([delivered.message.message_id]).max_by_key(order);
         self.permits -= i64::from(permits);
-        // The share may have become smaller than what the server has still.
+        // The share may have shrunk below the permits that the server still holds.
         let share = i64::from(self.subject.share.messages());
         let used = share - self.permits;
         if used > share / 2 {
@@ -133,7 +134,8 @@ impl Task {
         Ok(())
     }
 
-    /// Subscribes until it succeeds. False: there is no use in it.
+    /// Retries subscribing until it succeeds. Returns false if the consumer is closed or the error is
+    /// permanent.
     async fn subscribe_again(&mut self) -> bool {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -147,19 +149,19 @@ impl Task {
                     return true;
                 }
                 Err(error) if error.is_permanent() => {
-                    warn!(topic = %self.subject.topic, %error, "consumer ended");
+                    warn!(topic = %self.subject.topic, %error, "consumer stopped after a permanent error");
                     let topic = Arc::clone(&self.subject.topic);
                     let ended = Error::TopicEnded { topic, source: Arc::new(error) };
-                    // If the consumer was dropped, nobody wants to know.
+                    // The consumer may have been dropped.
                     drop(self.messages.send(Err(ended)).await);
                     return false;
                 }
                 Err(error) => {
-                    info!(topic = %self.subject.topic, %error, ?pause, "consumer not connected; trying again");
+                    info!(topic = %self.subject.topic, %error, ?pause, "cannot reconnect the consumer; will retry");
                     tokio::select! {
                         () = sleep(pause) => {}
                         order = &mut self.ending.ordered => {
-                            // It is closed already.
+                            // The consumer is not connected, so there is nothing to close.
                             if let Ok(closed) = order {
                                 drop(closed.send(Ok(())));
                             }
@@ -172,16 +174,17 @@ impl Task {
         }
     }
 
-    /// Closes the consumer on the server: with an answer if it was ordered; else, dropped, without one.
+    /// Closes the consumer on the server. Waits for the response after an explicit close, but not after a
+    /// drop.
     async fn close(self, order: Option<Closed>) {
         self.connection.remove_consumer(self.subject.id);
         let close = |request_id| close(self.subject.id, request_id);
         match order {
             Some(closed) => {
                 let outcome = self.connection.request(close).await;
-                // With its connection the consumer has ended too, and that is what was ordered.
+                // A closed connection also closes the consumer, so it counts as success.
                 let outcome = if self.connection.is_closed() { Ok(()) } else { outcome.map(|_| ()) };
-                // Whoever has given up waiting is not told.
+                // The caller may have stopped waiting.
                 drop(closed.send(outcome));
             }
             None => self.connection.send(&close(UNHEARD).into()),
@@ -189,17 +192,18 @@ impl Task {
     }
 }
 
-/// The id of a request whose answer nobody hears; requests that are heard count from 0.
+/// Request id for requests whose response is ignored. Regular request ids count up from 0.
 const UNHEARD: u64 = u64::MAX - 1;
 
-/// A topic as it is subscribed by one connection.
+/// A topic's subscription on one connection.
 struct Subscribed {
     connection: Connection,
     deliveries: mpsc::Receiver<Delivered>,
     permits: i64,
 }
 
-/// A subscription that is asked for. Given up before the server has answered, it is closed: it may have come into being.
+/// Guard for a pending SUBSCRIBE. If it is dropped before the response, it closes the consumer, which the
+/// server may already have created.
 struct Asked<'s> {
     connection: &'s Connection,
     id: u64,
@@ -216,11 +220,12 @@ impl Drop for Asked<'_> {
 }
 
 impl Subject {
-    /// Subscribes, and lets messages come; behind `last`, if the server will not remember where that was.
+    /// Subscribes and grants the initial permits. A non-durable subscription resumes after `last`, because
+    /// the server does not remember its position.
     async fn subscribe(&self, last: Option<&MessageIdData>) -> Result<Subscribed, Error> {
         let connection = self.client.connection_for(&self.topic).await?;
-        // A server may exceed the permits by one batch, which is one entry: there are never more entries
-        // under way than permits.
+        // A server may exceed the permits by one batch, but that is a single entry, so the entries in flight
+        // never outnumber the permits.
         let deliveries = connection.add_consumer(self.id, self.options.queue.max(1) as usize + 1)?;
         let next = last.filter(|_| !self.options.durable).map(|last| MessageIdData {
             ledger_id: last.ledger_id,
@@ -263,7 +268,7 @@ impl Subject {
         Ok(Subscribed { connection, deliveries, permits: permits.into() })
     }
 
-    /// The messages of an entry that are still to be acknowledged, and what the entry costs in permits.
+    /// Returns the unacknowledged messages of an entry and the number of permits that the entry uses.
     fn messages(&self, delivered: &Delivered) -> Result<(Vec<Result<ReceivedMessage, Error>>, u32), Error> {
         let id = &delivered.message.message_id;
         let failed = |source| Error::Entry {
@@ -329,8 +334,8 @@ fn close(consumer_id: u64, request_id: u64) -> CommandCloseConsumer {
     CommandCloseConsumer { consumer_id, request_id, ..Default::default() }
 }
 
-/// Says that a consumer reads messages of any schema: one that says nothing keeps those out, as long as it is there, whose
-/// schema would be the topic's first.
+/// Returns the `AutoConsume` schema, which declares that the consumer reads any schema. While a consumer
+/// without a schema is connected, the server rejects clients that would add the topic's first schema.
 fn any_schema() -> Schema {
     let (name, schema_data, properties) = Default::default();
     Schema { name, schema_data, schema_type: SchemaType::AutoConsume.into(), properties }

@@ -25,7 +25,7 @@ async fn consuming(server: &Server, options: ConsumerOptions) -> (Client, Consum
     (client, consumer, peer)
 }
 
-/// Takes SUBSCRIBE and the first permits.
+/// Expects SUBSCRIBE, confirms it and expects the initial permits.
 async fn take_subscribe(peer: &mut Peer<TcpStream>, queue: u32) -> CommandSubscribe {
     let Command::Subscribe(asked) = peer.command().await else { panic!("expected SUBSCRIBE") };
     assert_eq!((asked.topic.as_str(), asked.subscription.as_str()), (TOPIC, "late"));
@@ -43,7 +43,7 @@ async fn permits(peer: &mut Peer<TcpStream>) -> u32 {
     flow.message_permits
 }
 
-/// Takes an ACK and answers it; gives what it acknowledges.
+/// Expects an ACK, confirms it and returns it.
 async fn take_ack(peer: &mut Peer<TcpStream>) -> CommandAck {
     let Command::Ack(ack) = peer.command().await else { panic!("expected ACK") };
     peer.send(CommandAckResponse {
@@ -84,7 +84,7 @@ fn message(entry_id: u64, ack_set: &[i64]) -> CommandMessage {
 }
 
 #[tokio::test]
-async fn a_batch_is_split_and_acknowledged_by_index() {
+async fn batch_is_split_and_acked_by_index() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     peer.send_entry(message(3, &[]), &batch(&["a", "b", "c"])).await;
@@ -110,12 +110,12 @@ async fn a_batch_is_split_and_acknowledged_by_index() {
     let rest = [&received[0], &received[2]];
     let (done, ack) = join!(consumer.acknowledge_all(rest), take_ack(&mut peer));
     done.unwrap();
-    assert_eq!(ack.message_id.len(), 1, "one word on one entry");
+    assert_eq!(ack.message_id.len(), 1, "acks for one entry must be merged");
     assert_eq!((ack.message_id[0].ack_set.as_slice(), ack.message_id[0].batch_size), (&[][..], None));
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_before_is_not_shown() {
+async fn previously_acked_batch_messages_are_skipped() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     peer.send_entry(message(3, &[0b10]), &batch(&["a", "b"])).await;
@@ -128,7 +128,7 @@ async fn what_was_acknowledged_before_is_not_shown() {
 }
 
 #[tokio::test]
-async fn permits_are_given_back_by_the_half_queue() {
+async fn permits_are_returned_after_half_the_queue() {
     let server = Server::start().await;
     let options = ConsumerOptions { queue: 4, ..ConsumerOptions::default() };
     let (_client, mut consumer, mut peer) = consuming(&server, options).await;
@@ -141,7 +141,7 @@ async fn permits_are_given_back_by_the_half_queue() {
 }
 
 #[tokio::test]
-async fn an_entry_that_cannot_be_read_is_told_and_the_next_one_comes() {
+async fn corrupt_entry_is_reported_and_delivery_continues() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     let mut broken = write(&metadata(), b"x").to_vec();
@@ -149,13 +149,13 @@ async fn an_entry_that_cannot_be_read_is_told_and_the_next_one_comes() {
     peer.send_entry(message(7, &[]), &broken).await;
     peer.send_entry(message(8, &[]), &write(&metadata(), b"y")).await;
     let error = soon(consumer.receive()).await.unwrap_err();
-    let text = format!("entry 5:7 of {TOPIC} cannot be read: the entry has crc32c");
+    let text = format!("cannot decode entry 5:7 of {TOPIC}: the entry has crc32c");
     assert!(error.to_string().starts_with(&text), "{error}");
     assert_eq!(soon(consumer.receive()).await.unwrap().payload, "y");
 }
 
 #[tokio::test]
-async fn it_subscribes_again_when_the_server_closes_it() {
+async fn resubscribes_after_server_close_or_disconnect() {
     let server = Server::start().await;
     let options = ConsumerOptions { create_topic: false, ..ConsumerOptions::default() };
     let (_client, mut consumer, mut peer) = consuming(&server, options).await;
@@ -173,7 +173,7 @@ async fn it_subscribes_again_when_the_server_closes_it() {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_ends_it() {
+async fn deleted_topic_ends_the_consumer() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     peer.send(CommandCloseConsumer { request_id: NO_REQUEST, ..Default::default() }).await;
@@ -185,20 +185,20 @@ async fn a_deleted_topic_ends_it() {
     })
     .await;
     let error = soon(consumer.receive()).await.unwrap_err();
-    let expected = format!("the consumer of {TOPIC} has ended: subscribing was refused: gone");
+    let expected = format!("the consumer of {TOPIC} has stopped: subscribing failed: gone");
     assert_eq!(error.to_string(), expected);
     assert_eq!(consumer.topics().len(), 0);
     assert!(matches!(soon(consumer.receive()).await, Err(Error::Ended("consumer"))));
 }
 
-/// A client that looks for partitions all the time.
+/// Connects a client that checks for new partitions every 10 ms.
 async fn looking(server: &Server) -> (Client, Peer<TcpStream>) {
     let options = ClientOptions { partitions_period: Duration::from_millis(10), ..ClientOptions::default() };
     let (client, peer) = join!(Client::connect(&server.url, options), server.accept());
     (client.unwrap(), peer)
 }
 
-/// Takes SUBSCRIBE of any topic, and the first permits, which are given back.
+/// Expects SUBSCRIBE for any topic, confirms it, and returns it with the initial permits.
 async fn take_any_subscribe(peer: &mut Peer<TcpStream>) -> (CommandSubscribe, u32) {
     let Command::Subscribe(asked) = peer.command().await else { panic!("expected SUBSCRIBE") };
     succeed(peer, asked.request_id).await;
@@ -206,7 +206,7 @@ async fn take_any_subscribe(peer: &mut Peer<TcpStream>) -> (CommandSubscribe, u3
 }
 
 #[tokio::test]
-async fn partitions_that_are_added_are_consumed_from_their_beginning() {
+async fn new_partitions_are_consumed_from_their_first_message() {
     let server = Server::start().await;
     let (client, mut peer) = looking(&server).await;
     peer.partitions = 1;
@@ -230,14 +230,14 @@ async fn partitions_that_are_added_are_consumed_from_their_beginning() {
 }
 
 #[tokio::test]
-async fn topics_share_what_may_be_under_way() {
+async fn topics_share_the_total_queue() {
     let server = Server::start().await;
     let (client, mut peer) = looking(&server).await;
     let topics = ["a", "b", "c", "d"].map(|local| format!("persistent://public/default/{local}"));
     let options = ConsumerOptions { total_queue: 8, ..ConsumerOptions::default() };
     let (consumer, asked) = join!(client.subscribe(&topics, "late", options), async {
         let (mut asked, mut permitted) = (Vec::new(), 0);
-        // Some are asked for before others have their answers.
+        // Requests and permits interleave, because the topics are subscribed concurrently.
         while asked.len() < 4 || permitted < 4 {
             match peer.command().await {
                 Command::Subscribe(subscribe) => {
@@ -245,7 +245,7 @@ async fn topics_share_what_may_be_under_way() {
                     asked.push(subscribe);
                 }
                 Command::Flow(flow) => {
-                    assert_eq!(flow.message_permits, 2, "a fourth of all");
+                    assert_eq!(flow.message_permits, 2, "each topic must get a quarter of the total");
                     permitted += 1;
                 }
                 other => panic!("unexpected {}", other.name()),
@@ -254,7 +254,7 @@ async fn topics_share_what_may_be_under_way() {
         asked
     });
     let mut consumer = consumer.unwrap();
-    // With two topics less, the others get more.
+    // With two topics fewer, the remaining topics get larger shares.
     for gone in &topics[2..] {
         let (done, ()) = join!(consumer.close_topic(gone), async {
             let Command::CloseConsumer(close) = peer.command().await else {
@@ -268,11 +268,11 @@ async fn topics_share_what_may_be_under_way() {
     let delivered = CommandMessage { consumer_id: first.consumer_id, ..message(0, &[]) };
     peer.send_entry(delivered, &write(&metadata(), b"x")).await;
     soon(consumer.receive()).await.unwrap();
-    assert_eq!(permits(&mut peer).await, 3, "one is left of two, and four are its share");
+    assert_eq!(permits(&mut peer).await, 3, "one of two permits is left, and the new share is four");
 }
 
 #[tokio::test]
-async fn what_the_server_does_not_remember_goes_on_where_it_was() {
+async fn non_durable_consumer_resumes_after_its_last_entry() {
     let server = Server::start().await;
     let options = ConsumerOptions { durable: false, ..ConsumerOptions::default() };
     let (_client, mut consumer, mut peer) = consuming(&server, options).await;
@@ -285,7 +285,7 @@ async fn what_the_server_does_not_remember_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn given_up_before_the_answer_it_is_closed() {
+async fn cancelled_subscribe_closes_the_consumer() {
     let server = Server::start().await;
     let (client, mut peer) = looking(&server).await;
     let topics = [TOPIC.to_owned()];
@@ -299,7 +299,7 @@ async fn given_up_before_the_answer_it_is_closed() {
 }
 
 #[tokio::test]
-async fn unsubscribe_and_close_are_answered() {
+async fn unsubscribe_and_close_wait_for_responses() {
     let server = Server::start().await;
     let (_client, consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     let (done, ()) = join!(consumer.unsubscribe(), async {
@@ -312,7 +312,7 @@ async fn unsubscribe_and_close_are_answered() {
 }
 
 #[tokio::test]
-async fn a_subscription_that_was_deleted_is_not_made_again() {
+async fn deleted_subscription_is_not_recreated() {
     let server = Server::start().await;
     let (_client, consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     let (done, ()) = join!(consumer.unsubscribe(), async {
@@ -326,11 +326,11 @@ async fn a_subscription_that_was_deleted_is_not_made_again() {
 }
 
 #[tokio::test]
-async fn a_full_queue_does_not_hold_its_close() {
+async fn full_queue_does_not_block_close() {
     let server = Server::start().await;
     let options = ConsumerOptions { queue: 1, ..ConsumerOptions::default() };
     let (_client, consumer, mut peer) = consuming(&server, options).await;
-    // The second message of the batch waits for room.
+    // The second message of the batch blocks on the full queue.
     peer.send_entry(message(0, &[]), &batch(&["a", "b"])).await;
     let (done, ()) = join!(consumer.close(), async {
         let Command::CloseConsumer(asked) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
@@ -340,7 +340,7 @@ async fn a_full_queue_does_not_hold_its_close() {
 }
 
 #[tokio::test]
-async fn dropped_it_is_closed_on_the_server() {
+async fn dropped_consumer_is_closed_on_the_server() {
     let server = Server::start().await;
     let (_client, consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     drop(consumer);

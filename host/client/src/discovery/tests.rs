@@ -29,7 +29,7 @@ fn options() -> DiscoveryOptions {
     DiscoveryOptions { properties, ..DiscoveryOptions::default() }
 }
 
-/// Takes a listing and answers it, as a server that applies patterns does.
+/// Expects a listing request and responds like a server that applies patterns.
 async fn answer_list(peer: &mut Peer<TcpStream>, locals: &[&str]) -> CommandGetTopicsOfNamespace {
     let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected a listing") };
     let changed = asked.topics_hash.as_deref() != Some(&hash(locals));
@@ -78,14 +78,14 @@ fn change(gained: &[&str], lost: &[&str]) -> TopicChange {
 }
 
 #[tokio::test]
-async fn a_server_that_watches_is_listened_to() {
+async fn watch_updates_are_applied() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server, watching()).await;
     let (discovery, id) = join!(client.discover(PATTERN, options()), async {
         let asked = answer_list(&mut peer, &["orders-a"]).await;
         assert_eq!((asked.namespace.as_str(), asked.topics_pattern()), ("public/default", PATTERN));
         assert_eq!(asked.properties, [KeyValue::new("env", "prod")]);
-        // A topic came between the two.
+        // A topic is created between the listing and the watch.
         let asked = answer_watch(&mut peer, &["orders-a", "orders-b"]).await;
         assert_eq!(asked.topics_hash(), hash(&["orders-a"]));
         asked.watcher_id
@@ -96,7 +96,7 @@ async fn a_server_that_watches_is_listened_to() {
     update(&mut peer, id, &["orders-c"], &["orders-a"], hash(&["orders-b", "orders-c"])).await;
     assert_eq!(soon(discovery.next()).await, change(&["orders-c"], &["orders-a"]));
 
-    // An update that does not lead to the server's list: the whole is asked for, and what was missed is told.
+    // An update with a mismatching hash triggers a full listing, which reports the missed change.
     update(&mut peer, id, &[], &["orders-b"], hash(&["orders-c", "orders-d"])).await;
     assert_eq!(soon(discovery.next()).await, change(&[], &["orders-b"]));
     let (told, ()) = join!(soon(discovery.next()), async {
@@ -105,7 +105,7 @@ async fn a_server_that_watches_is_listened_to() {
     });
     assert_eq!(told, change(&["orders-d"], &[]));
 
-    // A connection that ends: listed and watched anew, by what is known.
+    // After a disconnect, the client lists and watches again with the hash of its known topics.
     drop(peer);
     let (told, (_peer, asked)) = join!(soon(discovery.next()), async {
         let mut peer = server.accept_with(watching()).await;
@@ -118,7 +118,7 @@ async fn a_server_that_watches_is_listened_to() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_is_asked_now_and_then() {
+async fn server_without_watches_is_polled() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server, FeatureFlags::default()).await;
     let options = DiscoveryOptions { period: Duration::from_millis(20), ..options() };
@@ -126,9 +126,9 @@ async fn a_server_that_does_not_is_asked_now_and_then() {
     let mut discovery = discovery.unwrap();
     assert!(!discovery.is_watched());
     let (told, ()) = join!(soon(discovery.next()), async {
-        // Nothing new; a failure, which takes no topic away; then one came.
+        // First no change, then a failure that must not remove any topic, then a new topic.
         answer_list(&mut peer, &["orders-a"]).await;
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("no listing") };
+        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected a listing") };
         let error = ServerError::MetadataError as i32;
         peer.send(CommandError { request_id: asked.request_id, error, message: "no database".into() }).await;
         answer_list(&mut peer, &["orders-a", "orders-b"]).await;
@@ -137,7 +137,7 @@ async fn a_server_that_does_not_is_asked_now_and_then() {
 }
 
 #[tokio::test]
-async fn a_watch_that_knows_no_properties_is_not_asked_for_with_any() {
+async fn other_servers_are_not_watched_with_properties() {
     let server = Server::start().await;
     let connect = Client::connect(&server.url, ClientOptions::default());
     let (client, mut peer) = join!(connect, server.accept_as("Pulsar Server 4.2.4", watching()));
@@ -150,7 +150,7 @@ async fn a_watch_that_knows_no_properties_is_not_asked_for_with_any() {
     assert_eq!(told, change(&["orders-b"], &["orders-a"]));
     assert_eq!(asked.properties, [KeyValue::new("env", "prod")]);
     drop(discovery);
-    // Without properties nothing is lost.
+    // Without properties, watching is safe on any server.
     let (discovery, ()) = join!(client.discover(PATTERN, DiscoveryOptions::default()), async {
         answer_list(&mut peer, &["orders-a"]).await;
         answer_watch(&mut peer, &["orders-a"]).await;
@@ -159,20 +159,20 @@ async fn a_watch_that_knows_no_properties_is_not_asked_for_with_any() {
 }
 
 #[tokio::test]
-async fn a_refused_watch_leaves_the_listing() {
+async fn rejected_watch_falls_back_to_polling() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server, watching()).await;
     let options = DiscoveryOptions { period: Duration::from_millis(20), ..options() };
     let (discovery, ()) = join!(client.discover(PATTERN, options), async {
         answer_list(&mut peer, &[]).await;
-        let Command::WatchTopicList(asked) = peer.command().await else { panic!("no watch") };
+        let Command::WatchTopicList(asked) = peer.command().await else { panic!("expected a watch") };
         let error = ServerError::NotAllowedError as i32;
         peer.send(CommandError { request_id: asked.request_id, error, message: "not here".into() }).await;
     });
     let mut discovery = discovery.unwrap();
     assert_eq!((discovery.is_watched(), discovery.topics().len()), (false, 0));
     let (told, _) = join!(soon(discovery.next()), async {
-        // What was begun and refused is closed.
+        // The rejected watch is closed.
         assert!(matches!(peer.command().await, Command::WatchTopicListClose(_)));
         answer_list(&mut peer, &["orders-a"]).await
     });
@@ -180,7 +180,7 @@ async fn a_refused_watch_leaves_the_listing() {
 }
 
 #[tokio::test]
-async fn what_a_server_does_not_match_is_matched_here() {
+async fn pattern_is_applied_locally_if_the_server_does_not() {
     let names = full(&["tp-partition-0", "tp-partition-01", "tp2", "xtp"]);
     let local =
         |pattern: &str| -> Vec<String> { matching(pattern, names.clone()).unwrap().into_iter().collect() };
@@ -188,11 +188,11 @@ async fn what_a_server_does_not_match_is_matched_here() {
     assert_eq!(local("public/default/tp.*"), full(&["tp-partition-0", "tp-partition-01", "tp2"]));
     assert_eq!(local("public/default/.*tp"), full(&["tp-partition-0", "xtp"]));
     let error = matching("public/default/(?!x).*", names).unwrap_err().to_string();
-    assert!(error.contains("nor can it be applied here"), "{error}");
+    assert!(error.contains("the client cannot compile it"), "{error}");
 }
 
 #[tokio::test]
-async fn a_pattern_lies_in_a_namespace() {
+async fn pattern_must_start_with_a_namespace() {
     let server = Server::start().await;
     let (client, _peer) = connected(&server, watching()).await;
     for pattern in ["orders.*", "public/orders.*", "persistent:///x/.*"] {
@@ -202,7 +202,7 @@ async fn a_pattern_lies_in_a_namespace() {
 }
 
 #[test]
-fn hashes_are_those_of_servers() {
+fn topic_list_hash_matches_the_servers() {
     assert_eq!(hash(&[]), "00000000");
     assert_eq!(hash(&["orders", "orders-eu", "orders-us"]), "5958c183");
     assert_eq!(hash(&["\u{FF5E}", "\u{10000}"]), "c829bc65");

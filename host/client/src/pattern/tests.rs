@@ -11,7 +11,7 @@ use crate::client::ClientOptions;
 use crate::discovery::topic_list_hash;
 use crate::testing::{Peer, Server, soon};
 
-/// Two that match the same topics.
+/// Two overlapping patterns.
 const PATTERNS: [&str; 2] = ["public/default/orders.*", "public/default/.*"];
 
 fn full(locals: &[&str]) -> Vec<String> {
@@ -25,7 +25,7 @@ async fn connected(server: &Server) -> (Client, Peer<TcpStream>) {
     (client.unwrap(), peer)
 }
 
-/// Answers a listing and the watch that follows it with these topics; gives the watch's number.
+/// Responds to a listing with `topics` and confirms the watch that follows. Returns the watcher id.
 async fn list(peer: &mut Peer<TcpStream>, topics: &[String]) -> u64 {
     let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected a listing") };
     peer.send(CommandGetTopicsOfNamespaceResponse {
@@ -47,7 +47,7 @@ async fn list(peer: &mut Peer<TcpStream>, topics: &[String]) -> u64 {
     asked.watcher_id
 }
 
-/// The next SUBSCRIBE; it is not answered.
+/// Returns the next SUBSCRIBE without responding to it.
 async fn subscribe(peer: &mut Peer<TcpStream>) -> CommandSubscribe {
     loop {
         match peer.command().await {
@@ -63,7 +63,7 @@ async fn succeed(peer: &mut Peer<TcpStream>, asked: &CommandSubscribe) {
 }
 
 #[tokio::test]
-async fn a_topic_of_two_patterns_is_subscribed_once() {
+async fn topic_matching_two_patterns_is_subscribed_once() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let patterns = PATTERNS.map(str::to_owned);
@@ -87,7 +87,8 @@ async fn a_topic_of_two_patterns_is_subscribed_once() {
     let mut consumer = consumer.unwrap();
     assert_eq!(consumer.consumer().topics().len(), 2);
 
-    // One that both tell of, and one more: it would come second if the first were subscribed twice.
+    // Both watches report `orders-b`, and one also reports `y`. A duplicate subscribe for `orders-b` would
+    // arrive before `y`.
     for (watcher_id, old, new) in [
         (watchers[0], &["orders-a"][..], &["orders-b"][..]),
         (watchers[1], &["orders-a", "z"], &["orders-b", "y"]),
@@ -105,7 +106,7 @@ async fn a_topic_of_two_patterns_is_subscribed_once() {
     let mut later = Vec::new();
     let receiving = async {
         let nothing = consumer.receive().await;
-        panic!("no message was sent, but {nothing:?}")
+        panic!("no message was sent, but receive returned {nothing:?}")
     };
     let subscribing = async {
         while later.len() < 2 {
@@ -114,7 +115,7 @@ async fn a_topic_of_two_patterns_is_subscribed_once() {
                     assert_eq!(
                         asked.initial_position(),
                         InitialPosition::Earliest,
-                        "what came before counts"
+                        "a new topic must be consumed from its first message"
                     );
                     succeed(&mut peer, &asked).await;
                     later.push(asked.topic);
@@ -132,7 +133,7 @@ async fn a_topic_of_two_patterns_is_subscribed_once() {
 }
 
 #[tokio::test]
-async fn topics_are_subscribed_side_by_side() {
+async fn topics_are_subscribed_concurrently() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let topics: Vec<String> = (0..40).map(|n| format!("persistent://public/default/{n}")).collect();

@@ -1,4 +1,4 @@
-//! The task behind a partition's producer.
+//! The producer task for one topic or partition.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::connection::{Connection, ProducerEvent};
 use crate::error::Error;
 use crate::message::{MessageId, OutgoingMessage, now};
 
-/// What a task is asked to do.
+/// A request to the task.
 #[derive(Debug)]
 pub(super) enum Work {
     Send(OutgoingMessage, Answer),
@@ -28,7 +28,7 @@ pub(super) enum Work {
 
 type Answer = oneshot::Sender<Result<MessageId, Error>>;
 
-/// An entry that has no receipt yet.
+/// An entry that is waiting for its receipt.
 #[derive(Debug)]
 struct Pending {
     send: CommandSend,
@@ -37,7 +37,7 @@ struct Pending {
     batched: bool,
 }
 
-/// A batch that is being collected.
+/// A batch that is still being filled.
 #[derive(Debug)]
 struct Collecting {
     batch: BatchBuilder,
@@ -46,7 +46,7 @@ struct Collecting {
     due: Instant,
 }
 
-/// The producer, as one server knows it.
+/// The producer's registration on one connection.
 #[derive(Debug)]
 struct Link {
     connection: Connection,
@@ -59,7 +59,7 @@ pub(super) struct Task {
     topic: String,
     options: ProducerOptions,
     id: u64,
-    /// Grows with each reconnect, so that the server knows which of two is the newer one.
+    /// Incremented on each reconnect, so that the server can tell which of two registrations is newer.
     epoch: u64,
     name: String,
     next_sequence: u64,
@@ -70,21 +70,21 @@ pub(super) struct Task {
     closing: Option<oneshot::Sender<()>>,
 }
 
-/// The first pause before another try to connect; it doubles up to [`LAST_PAUSE`].
+/// Initial backoff between attempts to reconnect. It doubles up to [`MAX_BACKOFF`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LAST_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long a close may take that nobody may be waiting for.
+/// Timeout for closing the producer on the server, which may happen in the background after a drop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a server says that knows no entry of the producer.
+/// The last sequence id that a server reports for a producer that it has no entries from.
 const SEQUENCE_UNKNOWN: i64 = -1;
 
 impl Task {
-    /// Makes the producer on the server that serves `topic`.
+    /// Creates the producer on the server that serves `topic`.
     ///
     /// # Errors
-    /// When that is refused.
+    /// Fails if the server rejects the producer.
     pub(super) async fn start(
         client: Client,
         topic: String,
@@ -109,12 +109,12 @@ impl Task {
         })
     }
 
-    /// The name that the server knows the producer by.
+    /// Returns the producer's name on the server.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Works until the handle is dropped or closed and everything has been answered.
+    /// Runs until the handle is dropped or closed and no entry is pending.
     pub(super) async fn run(mut self) {
         let mut open = true;
         while open || !self.pending.is_empty() {
@@ -144,7 +144,7 @@ impl Task {
         self.close().await;
     }
 
-    /// How many messages have no receipt.
+    /// Returns the number of messages without a receipt.
     fn waiting(&self) -> usize {
         let collected = self.collecting.as_ref().map_or(0, |collecting| collecting.answers.len());
         self.pending.iter().map(|pending| pending.answers.len()).sum::<usize>() + collected
@@ -191,7 +191,7 @@ impl Task {
         }
     }
 
-    /// Sends the batch that is being collected, if there is one.
+    /// Sends the open batch, if there is one.
     fn flush(&mut self) {
         let Some(Collecting { batch, first, answers, .. }) = self.collecting.take() else { return };
         let number = batch.len();
@@ -233,10 +233,10 @@ impl Task {
     }
 
     fn receipt(&mut self, receipt: &CommandSendReceipt) {
-        // One for an entry that was refused, or answered before a reconnect, finds nothing.
+        // There is no match if the entry was rejected, or was already confirmed before a reconnect.
         let found = self.pending.iter().position(|pending| pending.send.sequence_id == receipt.sequence_id);
         let Some(pending) = found.and_then(|at| self.pending.remove(at)) else {
-            debug!(topic = %self.topic, sequence_id = receipt.sequence_id, "receipt for nothing that is waited for");
+            debug!(topic = %self.topic, sequence_id = receipt.sequence_id, "ignored a receipt that matches no pending entry");
             return;
         };
         let id = receipt.message_id.clone().unwrap_or_else(|| MessageIdData {
@@ -247,7 +247,7 @@ impl Task {
         let partition = partition_of(&self.topic);
         for (index, answer) in pending.answers.into_iter().enumerate() {
             let index = if pending.batched { index as i32 } else { -1 };
-            // Whoever has given up waiting is not told.
+            // The caller may have stopped waiting.
             drop(answer.send(Ok(MessageId::new(&id, partition, index))));
         }
     }
@@ -260,11 +260,12 @@ impl Task {
         }
     }
 
-    /// Makes the producer again and sends again what has no receipt. False: there is no use in it.
+    /// Recreates the producer and resends the pending entries. Returns false if there is nothing left to send
+    /// for a dropped producer, or the error is permanent.
     async fn reconnect(&mut self) -> bool {
         let mut pause = FIRST_PAUSE;
         loop {
-            // Whoever has given up waiting does not want it sent.
+            // Do not resend entries whose callers have all stopped waiting.
             self.pending.retain(|pending| pending.answers.iter().any(|answer| !answer.is_closed()));
             if self.pending.is_empty() && self.collecting.is_none() && self.work.is_closed() {
                 return false;
@@ -277,14 +278,14 @@ impl Task {
                     break;
                 }
                 Err(error) if error.is_permanent() => {
-                    warn!(topic = %self.topic, %error, "producer ended");
+                    warn!(topic = %self.topic, %error, "producer stopped after a permanent error");
                     for pending in self.pending.drain(..) {
                         answer_all(pending.answers, &error);
                     }
                     return false;
                 }
                 Err(error) => {
-                    info!(topic = %self.topic, %error, ?pause, "producer not connected; trying again");
+                    info!(topic = %self.topic, %error, ?pause, "cannot reconnect the producer; will retry");
                     sleep(pause).await;
                     pause = LAST_PAUSE.min(pause * 2);
                 }
@@ -305,11 +306,11 @@ impl Task {
         });
         match timeout(CLOSE_TIMEOUT, close).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => debug!(topic = %self.topic, %error, "producer not closed on the server"),
-            Err(_) => debug!(topic = %self.topic, "producer not closed on the server in time"),
+            Ok(Err(error)) => debug!(topic = %self.topic, %error, "cannot close the producer on the server"),
+            Err(_) => debug!(topic = %self.topic, "timed out closing the producer on the server"),
         }
         if let Some(closed) = self.closing {
-            // Whoever has given up waiting is not told.
+            // The caller may have stopped waiting.
             let _ = closed.send(());
         }
     }
@@ -317,12 +318,12 @@ impl Task {
 
 fn answer_all(answers: Vec<Answer>, error: &Error) {
     for answer in answers {
-        // Whoever has given up waiting is not told.
+        // The caller may have stopped waiting.
         drop(answer.send(Err(error.clone())));
     }
 }
 
-/// A producer that was made.
+/// A producer that the server has created.
 struct Made {
     link: Link,
     name: String,

@@ -11,7 +11,7 @@ use crate::testing::{Peer, Server, soon};
 
 const TOPIC: &str = "persistent://public/default/flights";
 
-/// A client, a producer and the server's end of their connection.
+/// Creates a client and a producer, and returns them with the server's end of their connection.
 async fn producing(server: &Server, options: ProducerOptions) -> (Client, Producer, Peer<TcpStream>) {
     let (client, mut peer) = join!(Client::connect(&server.url, ClientOptions::default()), server.accept());
     let client = client.unwrap();
@@ -22,7 +22,7 @@ async fn producing(server: &Server, options: ProducerOptions) -> (Client, Produc
     (client, producer, peer)
 }
 
-/// Takes PRODUCER and answers it; gives its name and epoch.
+/// Expects PRODUCER, confirms it, and returns the requested name and epoch.
 async fn take_producer(peer: &mut Peer<TcpStream>) -> (Option<String>, u64) {
     let Command::Producer(asked) = peer.command().await else { panic!("expected PRODUCER") };
     assert_eq!(asked.topic, TOPIC);
@@ -56,7 +56,7 @@ fn batches_of(max_messages: usize) -> Option<BatchOptions> {
 }
 
 #[tokio::test]
-async fn messages_are_batched_and_packed() {
+async fn messages_are_batched_and_compressed() {
     let server = Server::start().await;
     let options = ProducerOptions {
         batch: batches_of(3),
@@ -103,7 +103,7 @@ async fn without_batching_each_message_is_an_entry() {
 }
 
 #[tokio::test]
-async fn what_has_no_receipt_is_sent_again_after_a_reconnect() {
+async fn pending_entries_are_resent_after_a_reconnect() {
     let server = Server::start().await;
     let options = ProducerOptions { batch: None, ..ProducerOptions::default() };
     let (_client, producer, mut peer) = producing(&server, options).await;
@@ -126,7 +126,7 @@ async fn what_has_no_receipt_is_sent_again_after_a_reconnect() {
 }
 
 #[tokio::test]
-async fn a_refused_entry_is_told_to_its_messages() {
+async fn send_error_fails_every_message_of_the_entry() {
     let server = Server::start().await;
     let options = ProducerOptions { batch: batches_of(2), ..ProducerOptions::default() };
     let (_client, producer, mut peer) = producing(&server, options).await;
@@ -144,12 +144,12 @@ async fn a_refused_entry_is_told_to_its_messages() {
     .await;
     for receipt in both {
         let error = soon(receipt.wait()).await.unwrap_err();
-        assert_eq!(error.to_string(), "sending was refused: disk full");
+        assert_eq!(error.to_string(), "sending failed: disk full");
     }
 }
 
 #[tokio::test]
-async fn a_message_that_the_server_would_not_take_is_not_sent() {
+async fn oversized_message_is_not_sent() {
     let server = Server::start().await;
     let options = ProducerOptions { batch: None, ..ProducerOptions::default() };
     let (_client, producer, _peer) = producing(&server, options).await;
@@ -158,14 +158,14 @@ async fn a_message_that_the_server_would_not_take_is_not_sent() {
 }
 
 #[tokio::test]
-async fn close_sends_what_was_collected() {
+async fn close_flushes_the_open_batch() {
     let server = Server::start().await;
     let options = ProducerOptions { batch: batches_of(100), ..ProducerOptions::default() };
     let (_client, producer, mut peer) = producing(&server, options).await;
     let waiting = producer.enqueue(OutgoingMessage::new("a")).await.unwrap();
     let (closed, ()) = join!(producer.close(), async {
         let (send, entry) = take_send(&mut peer).await;
-        assert!(entry.is_batch(), "a batch of one is a batch");
+        assert!(entry.is_batch(), "a batch of one message must keep the batch format");
         receipt(&mut peer, &send, 0).await;
         let Command::CloseProducer(close) = peer.command().await else { panic!("expected CLOSE_PRODUCER") };
         peer.send(CommandSuccess { request_id: close.request_id, schema: None }).await;
@@ -175,7 +175,7 @@ async fn close_sends_what_was_collected() {
 }
 
 #[tokio::test]
-async fn partitions_that_are_added_get_their_part() {
+async fn new_partitions_receive_messages() {
     let server = Server::start().await;
     let options = ClientOptions { partitions_period: Duration::from_millis(10), ..ClientOptions::default() };
     let (client, mut peer) = join!(Client::connect(&server.url, options), server.accept());
@@ -192,7 +192,7 @@ async fn partitions_that_are_added_get_their_part() {
     topics.push(take_partition_producer(&mut peer).await);
     let names = [0, 1, 2].map(|index| format!("{TOPIC}-partition-{index}"));
     assert_eq!(topics.iter().map(|(topic, _)| topic.clone()).collect::<Vec<_>>(), names);
-    // The last answer is on its way: messages go in turn to those that there are.
+    // The last response may still be in flight, so send round-robin until all partitions are reached.
     let mut reached = std::collections::BTreeSet::new();
     while reached.len() < 3 {
         let (sent, ()) = join!(producer.send(OutgoingMessage::new("x")), async {
@@ -205,7 +205,7 @@ async fn partitions_that_are_added_get_their_part() {
     assert_eq!(reached.into_iter().collect::<Vec<_>>(), topics.iter().map(|(_, id)| *id).collect::<Vec<_>>());
 }
 
-/// Takes PRODUCER of a partition and answers it; gives its topic and id.
+/// Expects PRODUCER for a partition, confirms it, and returns its topic and producer id.
 async fn take_partition_producer(peer: &mut Peer<TcpStream>) -> (String, u64) {
     let Command::Producer(asked) = peer.command().await else { panic!("expected PRODUCER") };
     peer.send(CommandProducerSuccess { request_id: asked.request_id, ..Default::default() }).await;
@@ -213,10 +213,10 @@ async fn take_partition_producer(peer: &mut Peer<TcpStream>) -> (String, u64) {
 }
 
 #[test]
-fn keys_are_hashed_as_java_does() {
+fn key_hash_matches_java() {
     assert_eq!(java_hash(""), 0);
     assert_eq!(java_hash("hello"), 99_162_322);
-    // `"polygenelubricants".hashCode()` is the most negative number.
+    // `"polygenelubricants".hashCode()` is `i32::MIN`.
     assert_eq!(java_hash("polygenelubricants"), 0);
     assert_eq!(java_hash("ü"), 252);
 }

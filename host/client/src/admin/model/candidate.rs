@@ -1,127 +1,128 @@
-//! How a candidate compares with the version in force.
+//! Types for comparing a candidate with the active version.
 
 use serde::{Deserialize, Serialize};
 
-/// How a candidate compares with the version in force, over the same messages.
+/// A comparison of a candidate with the active version on the same messages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Diff {
-    /// Their class.
+    /// The class name.
     pub class: String,
-    /// The version in force.
+    /// The active version.
     pub in_force: Contender,
     /// The candidate.
     pub candidate: Contender,
-    /// `judging`, or why the candidate is not.
+    /// `judging` while the candidate is evaluating messages. Otherwise, the reason why it is not.
     pub state: String,
-    /// Since when they are compared, in milliseconds since 1970.
+    /// The start of the comparison, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// Messages that both judged.
+    /// The number of messages that both versions evaluated.
     pub messages: u64,
-    /// Those of which both said the same.
+    /// The number of messages on which both returned the same verdict.
     pub agreements: u64,
-    /// What else was said, and of how many.
+    /// The number of messages for each pair of differing verdicts.
     pub differences: Vec<Differing>,
-    /// How the candidate broke.
+    /// The candidate's failures, by kind.
     pub failures: Vec<FailureKind>,
-    /// Messages that the candidate was not given, to keep within its share.
+    /// The number of messages that were not passed to the candidate, because it was behind or had used its
+    /// CPU share.
     pub skipped: u64,
-    /// Messages that it was given and did not reach.
+    /// The number of messages that were passed to the candidate but not evaluated.
     pub unreached: u64,
-    /// What a message cost the version in force.
+    /// The active version's evaluation time per message.
     pub in_force_cost: Cost,
-    /// What it cost the candidate.
+    /// The candidate's evaluation time per message.
     pub candidate_cost: Cost,
-    /// The last differences, the oldest first.
+    /// The most recent differences, oldest first.
     pub last: Vec<Difference>,
 }
 
-/// One of the two that are compared.
+/// One of the two compared versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Contender {
-    /// What it says of its own version.
+    /// The version that the extension declares.
     pub version: String,
-    /// SHA-256 of its bytes, in hex.
+    /// The SHA-256 of the artifact, in hex.
     pub sha256: String,
 }
 
-/// What the two said differently, and of how many messages.
+/// A pair of differing verdicts and how often it occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Differing {
-    /// What the version in force said: `accept`, `reject`, `reschedule` or `broke`.
+    /// The active version's verdict: `accept`, `reject`, `reschedule`, or `broke` for a failure.
     pub in_force: String,
-    /// What the candidate said.
+    /// The candidate's verdict.
     pub candidate: String,
-    /// Of so many messages.
+    /// The number of messages.
     pub messages: u64,
 }
 
-/// One way in which a candidate broke.
+/// A candidate's failures of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FailureKind {
     /// `error`, `trap`, `panic`, `deadline`, `memory` or `bad-answer`.
     pub kind: String,
-    /// On so many messages.
+    /// The number of messages that failed in this way.
     pub messages: u64,
-    /// What it said the last time.
+    /// The error message of the most recent failure.
     pub last_reason: String,
 }
 
-/// What a message costs, in nanoseconds.
+/// The evaluation time per message, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Cost {
     /// The mean.
     pub mean_ns: u64,
-    /// An estimate of what 99 in a hundred did not exceed.
+    /// The estimated 99th percentile.
     pub p99_ns: u64,
 }
 
-/// A message of which the two said something else.
+/// A message on which the two versions returned different verdicts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Difference {
-    /// When that was found, in milliseconds since 1970.
+    /// The time when the difference was found, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// Its topic, partition and all.
+    /// The topic, including any partition suffix.
     pub topic: String,
-    /// The subscription that it was judged for, if it was for one.
+    /// The subscription that the message was evaluated for, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
-    /// Its id: `ledger:entry:partition`, and the index in its batch if it is in one.
+    /// The message id: `ledger:entry:partition`, followed by the batch index if the message is in a batch.
     pub id: String,
-    /// What the version in force said.
+    /// The active version's verdict.
     pub in_force: String,
-    /// What the candidate said.
+    /// The candidate's verdict.
     pub candidate: String,
-    /// How the candidate broke, if it did.
+    /// The candidate's error message, if it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// A line of a replay: one of its members is there.
+/// A line of a replay's output: a difference, a progress count, the final result or an error.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Replayed {
-    /// A message of which the two said something else.
+    /// A message on which the two versions returned different verdicts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub difference: Option<Difference>,
-    /// How many messages were judged so far.
+    /// The number of messages evaluated so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub judged: Option<u64>,
-    /// At the end: how the two compare.
+    /// The final comparison. Set on the last line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diff: Option<Diff>,
-    /// With that, messages that could not be opened.
+    /// The number of messages that could not be decoded. Set together with `diff`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<u64>,
-    /// With that, how it ended.
+    /// The reason why the replay ended. Set together with `diff`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended: Option<String>,
-    /// At the end: why it did not go on.
+    /// The error that stopped the replay. Set on the last line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

@@ -1,101 +1,122 @@
-//! Why a message was not delivered.
+//! Types for message diagnosis and filter traces.
 
 use serde::{Deserialize, Serialize};
 
-/// What is known of a message, as one subscription sees it.
+/// The diagnosis of a message: its delivery state in one subscription, and the filters' decisions on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct WhyMessage {
-    /// The topic, or the partition of it.
+    /// The topic or partition.
     pub topic: String,
     /// The subscription.
     pub subscription: String,
-    /// Where the message lies: `ledger:entry:partition`, and its number in its batch if that holds several.
+    /// The message id: `ledger:entry:partition`, followed by the batch index if the entry has several
+    /// messages.
     pub id: String,
-    /// Where it is, in one word: `rejected`, `discarded`, `acknowledged`, `done`, `before-begin`, `behind-seek`,
-    /// `quarantined`, `out`, `waits`, `in-line`, `judging`, `delayed`, `rescheduled`, `withheld`, `paused` or `unread`.
+    /// The delivery state:
+    ///
+    /// | State | Meaning |
+    /// | --- | --- |
+    /// | `rejected` | Filtered out, and therefore acknowledged. |
+    /// | `discarded` | A filter failed on it, and the failure policy acknowledged it. |
+    /// | `acknowledged` | Passed on for delivery and acknowledged. |
+    /// | `done` | Acknowledged, with no record of how. |
+    /// | `before-begin` | The subscription started after it. |
+    /// | `behind-seek` | A seek moved the cursor past it. |
+    /// | `quarantined` | Quarantined after too many attempts. |
+    /// | `out` | Sent to a consumer and not yet acknowledged. |
+    /// | `waits` | Ready for delivery, but no consumer can receive it. |
+    /// | `in-line` | Blocked by an earlier message with the same key. |
+    /// | `judging` | Being read or evaluated. |
+    /// | `delayed` | The delivery time set by its producer has not been reached. |
+    /// | `rescheduled` | A filter rescheduled it. |
+    /// | `withheld` | Its evaluation failed and will be retried. |
+    /// | `paused` | Delivery is paused for the subscription. |
+    /// | `unread` | Not read from the log yet. |
     pub state: String,
-    /// The same in a sentence.
+    /// A human-readable explanation of `state`.
     pub reason: String,
     /// Whether the message is still stored.
     pub stored: bool,
-    /// The classes of the filters that stand between now, in order.
+    /// The classes of the filters that are currently bound, in evaluation order.
     pub filters: Vec<String>,
-    /// What filters decided about it, the last time first, as far as is remembered.
+    /// The decisions on the message that are still in the decision log, most recent first.
     pub decisions: Vec<Decision>,
-    /// When the oldest decision was made that is remembered of the subscription, in milliseconds since 1970.
+    /// The time of the subscription's oldest decision in the decision log, in milliseconds since the Unix
+    /// epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remembered_since: Option<u64>,
-    /// What its filters say of it now, if that was asked for.
+    /// The result of evaluating the message again, if that was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub again: Option<JudgedAgain>,
 }
 
-/// What filters decided about one message at one time.
+/// The decision of a filter chain on one evaluation of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Decision {
-    /// When, in milliseconds since 1970.
+    /// The time, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// What became of it: `accepted`, `rejected`, `rescheduled`, `delivered` (although a filter failed), `withheld` or
-    /// `discarded`.
+    /// The outcome: `accepted`, `rejected`, `rescheduled`, `delivered` (although a filter failed), `withheld`
+    /// or `discarded`.
     pub outcome: String,
-    /// The chain, in order.
+    /// The verdict of each filter in the chain, in evaluation order.
     pub filters: Vec<Said>,
-    /// Why it could not be judged.
+    /// The reason why the message could not be evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// What one filter said.
+/// The verdict of one filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Said {
-    /// Its class.
+    /// The class name.
     pub class: String,
-    /// What the version says of itself; empty if none could be called.
+    /// The version that the extension declares. Empty if no version could be called.
     pub version: String,
-    /// SHA-256 of its artifact, in hex; empty for a built-in.
+    /// The SHA-256 of the artifact, in hex. Empty for a built-in.
     pub sha256: String,
-    /// `accepted`, `rejected`, `rescheduled`, `failed` or `not-asked`.
+    /// The verdict: `accepted`, `rejected`, `rescheduled`, `failed`, or `not-asked` if the filter was not
+    /// called.
     pub said: String,
 }
 
-/// A message that was judged for a subscription.
+/// A trace record: the decision on one message for one subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Traced {
-    /// The topic, or the partition of it.
+    /// The topic or partition.
     pub topic: String,
     /// The subscription.
     pub subscription: String,
-    /// Where the message lies.
+    /// The message id.
     pub id: String,
-    /// What was decided.
+    /// The decision.
     #[serde(flatten)]
     pub decision: Decision,
 }
 
-/// A line of a trace: one of the two.
+/// A line of a filter trace. Exactly one field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct TraceLine {
-    /// What was decided.
+    /// A trace record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Traced>,
-    /// So many decisions came faster than they were read.
+    /// The number of decisions that were dropped because the client read too slowly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<u64>,
 }
 
-/// What filters say of a message now. Nothing was delivered.
+/// The result of evaluating a message again as a dry run, which delivers nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct JudgedAgain {
-    /// What they decided; `None` if none was asked.
+    /// The filters' decision. `None` if no filter was called.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
-    /// Why none was.
+    /// The reason why no filter was called.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
