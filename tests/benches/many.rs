@@ -32,7 +32,7 @@ use weir_tests::load::{self, Ends, median, percentile};
 use weir_tests::pulsar::{Connection, Fields, Properties, batch_entry, kind};
 use weir_tests::weir::{Home, Weir};
 
-use crowd::{Crowd, LATE, NUMBERS};
+use crowd::{Crowd, LATE, TARGET_LOAD};
 
 const QUIET: &str = "persistent://public/default/quiet";
 const BUSY: &str = "persistent://public/default/busy";
@@ -115,13 +115,13 @@ fn measure() -> Option<bool> {
     let _ = weir.register(LATE, &late).ok();
     let empty = weir.resident() >> 20;
     let begun = Instant::now();
-    let mut crowd = Crowd::gather(&weir, NUMBERS);
+    let mut crowd = Crowd::gather(&weir, TARGET_LOAD);
     let (gathered, idle) = (begun.elapsed(), weir.resident() >> 20);
     let begun = Instant::now();
     crowd.exchange();
     let exchanged = begun.elapsed();
-    assert_eq!(weir.metric("weir_delivered_messages_total"), NUMBERS.deliveries() as u64);
-    println!("{NUMBERS:?}");
+    assert_eq!(weir.metric("weir_delivered_messages_total"), TARGET_LOAD.deliveries() as u64);
+    println!("{TARGET_LOAD:?}");
     println!(
         "seconds: {:.1} to connect all clients, {:.1} to exchange messages on all topics",
         gathered.as_secs_f64(),

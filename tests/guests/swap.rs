@@ -1,5 +1,5 @@
 // `demo.Swap` accepts messages whose number modulo 2 equals `REMAINDER`. The guests `even` and `odd` both
-// include this source. A test that swaps them under traffic can tell which version evaluated each message.
+// include this source. A test that swaps them under traffic can see which version evaluated each message.
 
 use weir_plugin_api::{Error, Fields, Message, MessageFilter, Verdict, export};
 

@@ -1,4 +1,4 @@
-;; Exports what it should, and says that it was built against contract 2.0.
+;; Exports the expected interfaces, but its description declares contract 2.0.
 (component
   (core module $m
     (memory (export "memory") 1)
@@ -8,10 +8,10 @@
       (local.set $at (i32.and (i32.add (global.get $next) (i32.const 15)) (i32.const -16)))
       (global.set $next (i32.add (local.get $at) (local.get $len)))
       (local.get $at))
-    ;; at 1024: what describe says; at 16: its address and length
+    ;; Offset 1024: the description. Offset 16: its address and length.
     (data (i32.const 1024) "{\"class\":\"demo.DescribesAnotherContract\",\"kinds\":[\"filter\"],\"version\":\"0.1.0\",\"contract\":\"2.0\",\"schema\":{\"type\":\"object\"}}")
     (data (i32.const 16) "\00\04\00\00\7a\00\00\00")
-    ;; at 32: ok, and the list of fields "[]"
+    ;; Offset 32: the result of `configure`, success with the field list "[]".
     (data (i32.const 2048) "[]")
     (data (i32.const 32) "\00\00\00\00\00\08\00\00\02\00\00\00")
     (func (export "describe") (result i32)

@@ -1,4 +1,4 @@
-;; Accepts every message, by a tail call.
+;; Accepts every message, using a tail call.
 (component
   (core module $m
     (memory (export "memory") 1)
@@ -8,10 +8,10 @@
       (local.set $at (i32.and (i32.add (global.get $next) (i32.const 15)) (i32.const -16)))
       (global.set $next (i32.add (local.get $at) (local.get $len)))
       (local.get $at))
-    ;; at 1024: what describe says; at 16: its address and length
+    ;; Offset 1024: the description. Offset 16: its address and length.
     (data (i32.const 1024) "{\"class\":\"demo.HasTailCallsInside\",\"kinds\":[\"filter\"],\"version\":\"0.1.0\",\"contract\":\"1.0\",\"schema\":{\"type\":\"object\"}}")
     (data (i32.const 16) "\00\04\00\00\74\00\00\00")
-    ;; at 32: ok, and the list of fields "[]"
+    ;; Offset 32: the result of `configure`, success with the field list "[]".
     (data (i32.const 2048) "[]")
     (data (i32.const 32) "\00\00\00\00\00\08\00\00\02\00\00\00")
     (func (export "describe") (result i32)
@@ -21,7 +21,7 @@
     (func (export "judge") (param $batch i32) (param $len i32) (result i32)
       (return_call $accept (local.get $batch) (local.get $len)))
     (func $accept (param $batch i32) (param $len i32) (result i32)
-      ;; a byte 0 for each message: memory from 32768 on is zero. Batches may have 24 KiB
+      ;; One zero byte per message, taken from the zeroed memory at 32768. Batches are limited to 24 KiB.
       (i32.store (i32.const 48) (i32.const 0))
       (i32.store (i32.const 52) (i32.const 32768))
       (i32.store (i32.const 56) (i32.load (i32.add (local.get $batch) (i32.const 4))))

@@ -1,4 +1,4 @@
-;; A component, but none of ours: it exports something else.
+;; A component that exports a different world than a weir extension.
 (component
   (core module $m (func (export "add") (param i32 i32) (result i32) (i32.add (local.get 0) (local.get 1))))
   (core instance $i (instantiate $m))

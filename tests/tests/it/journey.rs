@@ -87,7 +87,7 @@ fn exactly_the_late_ones(form: Form) -> Option<()> {
 }
 
 /// Returns the backlog once it is stable over several polls. The client requests no acknowledgement receipts,
-/// so there is no other way to tell that they have arrived.
+/// so this is the only sign that its acknowledgements have arrived.
 fn settled_backlog(weir: &Weir, subscription: &str) -> u64 {
     let (mut last, mut same) = (u64::MAX, 0);
     wait::until("the acknowledgements to arrive", || {

@@ -1,5 +1,5 @@
-//! Limits on extensions and bindings: what is accepted can be read back, what cannot be honoured is refused, and
-//! time limits hold on a busy machine.
+//! Limits on extensions and bindings. Accepted input can be read back, unsupported requests are rejected, and
+//! time limits work on a busy machine.
 
 use std::fs;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn pull(group: &str) -> Value {
 }
 
 #[test]
-fn a_configuration_is_refused_or_survives_a_restart() {
+fn nested_config_is_rejected_or_survives_restart() {
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &version(0)).ok();
     let mut member = Remoting::connect(weir.rocketmq.unwrap());
@@ -99,15 +99,15 @@ fn a_configuration_is_refused_or_survives_a_restart() {
 }
 
 #[test]
-fn a_configuration_file_with_too_deep_a_configuration_is_refused() {
+fn config_file_with_excessive_nesting_is_rejected() {
     let key = |depth| vec!["a"; depth].join(".");
     let toml = format!("[extensions.\"{CLASS}\".config.{}]\n{} = 1\n", key(60), key(61));
-    let refused = Home::new().config(&toml).try_start().err().expect("weir does not start");
+    let refused = Home::new().config(&toml).try_start().err().expect("weir should fail to start");
     assert!(refused.log.contains("deeper than 120 levels"), "{}", refused.log);
 }
 
 #[test]
-fn a_request_that_cannot_be_honoured_is_refused_and_changes_nothing() {
+fn unsupported_request_is_rejected_without_changes() {
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &version(0)).ok();
     let _ = weir.register(CLASS, &version(1)).ok();
@@ -181,7 +181,7 @@ fn a_request_that_cannot_be_honoured_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn uploads_of_all_groups_are_counted_once_in_one_series() {
+fn group_uploads_share_one_metric_series() {
     let weir = Home::new().start();
     let mut member = Remoting::connect(weir.rocketmq.unwrap());
     assert_eq!(member.ask(310, &sending("T", "a", "0"), b"0").code, 0);
@@ -215,9 +215,9 @@ fn uploads_of_all_groups_are_counted_once_in_one_series() {
     );
 }
 
-/// weir is suspended in the middle of a call, for longer than a call may hang.
+/// Suspends weir during a call for longer than the hang threshold.
 #[test]
-fn time_without_a_processor_is_not_held_against_a_component() {
+fn suspended_time_does_not_count_against_component() {
     let Some(component) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().set("rocketmq.delay-levels=1h").start();
     let _ = weir.register("demo.Misbehaving", &component).ok();
@@ -232,7 +232,7 @@ fn time_without_a_processor_is_not_held_against_a_component() {
 
     let pulled = member.send(11, &pull("G"), b"");
     let has_logged = |text: &str| weir.log().iter().any(|line| line.contains(text));
-    wait::until("the call to begin", || has_logged("told to log").then_some(()).ok_or("it has not"));
+    wait::until("the call to begin", || has_logged("told to log").then_some(()).ok_or("not logged yet"));
     let pid = Pid::from_raw(weir.pid().try_into().unwrap()).unwrap();
     kill_process(pid, Signal::STOP).unwrap();
     let _ = member.is_silent(pulled, Duration::from_millis(10_500));
@@ -240,12 +240,12 @@ fn time_without_a_processor_is_not_held_against_a_component() {
 
     assert_eq!(bodies(&member.answer(pulled)).len(), 31);
     let counts = weir.extension("demo.Misbehaving").unwrap()["counts"].clone();
-    assert_eq!(counts["broken-calls"], json!({ "deadline": 2 }), "the batch, then the message alone");
+    assert_eq!(counts["broken-calls"], json!({ "deadline": 2 }), "expected one failure for the batch and one for the single message");
     assert!(!has_logged("does not come back"));
 }
 
 #[test]
-fn a_library_that_crashed_is_not_loaded_again() {
+fn crashing_library_is_not_loaded_again() {
     let home = Home::new().set("plugins.poll=100ms");
     let (runs, source, library) = ["runs", "crash.c", "crash.so"].map(|name| home.folder().join(name)).into();
     let text = format!(
@@ -268,13 +268,13 @@ fn a_library_that_crashed_is_not_loaded_again() {
     {
         let before = refusals();
         weir.home().drop_file(name, bytes);
-        wait::until("the file to be refused", || (refusals() > before).then_some(()).ok_or("it is not"));
+        wait::until("the file to be rejected", || (refusals() > before).then_some(()).ok_or("not rejected yet"));
         assert_eq!(fs::read_to_string(&runs).unwrap(), expected, "{name}");
     }
 }
 
 #[test]
-fn the_table_of_limits_shows_the_configured_defaults() {
+fn limits_page_matches_default_config() {
     let defaults: toml::Value = toml::from_str(include_str!("../../../conf/host.toml")).unwrap();
     let mut checked = 0;
     for row in include_str!("../../../docs/limits.md").lines() {
@@ -282,7 +282,7 @@ fn the_table_of_limits_shows_the_configured_defaults() {
             continue;
         };
         let Some((section, name)) = key.trim_matches('`').split_once('.') else { continue };
-        // It has a section for each class, and no defaults in the file.
+        // These settings are per class and have no defaults in the file.
         if section == "extensions" {
             continue;
         }

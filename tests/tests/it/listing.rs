@@ -1,4 +1,4 @@
-//! Listing a namespace with client properties, by REST and by the binary command: the same answer.
+//! Namespace listing with client properties. REST and the binary protocol must return the same topics.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use weir_tests::python;
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
-/// Topics with their properties, as the tests of the proposal have them.
+/// Topic names with their `env` and `region` properties, as in the tests of the Pulsar proposal.
 const TOPICS: [(&str, &str, &str); 4] = [
     ("orders-eu", "prod", "eu"),
     ("orders-us", "prod", "us"),
@@ -29,7 +29,7 @@ fn create_all(weir: &Weir) {
     }
 }
 
-/// GET_TOPICS_OF_NAMESPACE as a client sends it.
+/// Sends GET_TOPICS_OF_NAMESPACE on a new connection.
 fn ask(weir: &Weir, pattern: Option<&str>, hash: Option<&str>, properties: &[(&str, &str)]) -> Received {
     ask_by(&mut Connection::open(weir.pulsar), pattern, hash, properties)
 }
@@ -62,18 +62,18 @@ fn check(weir: &Weir, properties: &[(&str, &str)], expected: &[&str]) {
     assert_eq!(answer.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "{answer:?}");
     let mut listed = answer.body.texts(2);
     listed.sort();
-    assert_eq!(listed, expected, "by the binary command, {properties:?}");
+    assert_eq!(listed, expected, "binary protocol, {properties:?}");
     let query: Vec<String> = properties.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let path = format!("/admin/v2/persistent/public/default?properties={}", query.join(","));
     let listed = weir.get(&path);
     let mut listed: Vec<String> =
         listed.as_array().unwrap().iter().map(|topic| topic.as_str().unwrap().to_owned()).collect();
     listed.sort();
-    assert_eq!(listed, expected, "by REST, {properties:?}");
+    assert_eq!(listed, expected, "REST, {properties:?}");
 }
 
 #[test]
-fn properties_narrow_what_a_client_sees() {
+fn properties_restrict_listing() {
     let weir = Home::new().start();
     create_all(&weir);
     check(&weir, &[], &["orders-eu", "orders-us", "orders-test", "payments"]);
@@ -84,18 +84,18 @@ fn properties_narrow_what_a_client_sees() {
 }
 
 #[test]
-fn a_pattern_is_applied_after_the_lister() {
+fn pattern_is_applied_after_lister() {
     let weir = Home::new().start();
     create_all(&weir);
     let answer = ask(&weir, Some("persistent://public/default/orders-.*"), None, &[("region", "us")]);
     let mut listed = answer.body.texts(2);
     listed.sort();
     assert_eq!(listed, [name("orders-test"), name("orders-us")]);
-    assert_eq!(answer.body.int(3), Some(1), "the answer says that the pattern was applied");
+    assert_eq!(answer.body.int(3), Some(1), "the response should be marked as filtered");
 }
 
 #[test]
-fn an_unchanged_listing_is_said_by_its_hash() {
+fn unchanged_listing_is_detected_by_hash() {
     let weir = Home::new().start();
     create_all(&weir);
     let properties = [("env", "prod")];
@@ -112,7 +112,7 @@ fn an_unchanged_listing_is_said_by_its_hash() {
 }
 
 #[test]
-fn properties_that_change_are_seen_by_the_next_listing() {
+fn property_changes_affect_next_listing() {
     let weir = Home::new().start();
     create_all(&weir);
     let path = "/admin/v2/persistent/public/default/payments/properties";
@@ -123,7 +123,7 @@ fn properties_that_change_are_seen_by_the_next_listing() {
 }
 
 #[test]
-fn the_command_line_lists_the_same() {
+fn cli_listing_applies_properties() {
     let weir = Home::new().start();
     create_all(&weir);
     let output =
@@ -135,13 +135,13 @@ fn the_command_line_lists_the_same() {
 }
 
 #[test]
-fn a_lister_that_cannot_be_loaded_refuses_the_start_with_its_name() {
-    let refused = Home::new().set("listing.class=demo.NoSuchLister").try_start().err().expect("is refused");
+fn missing_lister_fails_startup_and_is_named() {
+    let refused = Home::new().set("listing.class=demo.NoSuchLister").try_start().err().expect("startup should fail");
     assert!(!refused.status.success());
     assert!(refused.log.contains("demo.NoSuchLister"), "{}", refused.log);
 }
 
-/// The same answer by REST and by the binary command, from an extension instead of the built-in lister.
+/// Checks that REST and the binary protocol agree when an extension replaces the built-in lister.
 fn check_lister_of_ones_own(form: Form) {
     let Some(lister) = artifacts::read("tenant-lister", form) else { return };
     let home = Home::new().config(
@@ -153,7 +153,7 @@ fn check_lister_of_ones_own(form: Form) {
     check(&weir, &[("team", "us")], &["orders-us", "orders-test", "payments"]);
     check(&weir, &[("team", "eu")], &["orders-eu"]);
     check(&weir, &[], &[]);
-    // Who looks after them sees them all the same, and those of the broker's own.
+    // With `--all`, an operator sees every topic, including system topics.
     let _ = weir.put("/admin/v2/persistent/public/default/__change_events", &json!({})).ok();
     let all = weir.command(&["topic", "list", "public/default", "--all"]);
     assert!(all.status.success(), "{all:?}");
@@ -163,18 +163,17 @@ fn check_lister_of_ones_own(form: Form) {
 }
 
 #[test]
-fn a_component_may_be_the_lister() {
+fn component_can_be_lister() {
     check_lister_of_ones_own(Form::Component);
 }
 
 #[test]
-fn a_library_may_be_the_lister() {
+fn library_can_be_lister() {
     check_lister_of_ones_own(Form::Native);
 }
 
 #[test]
-fn what_a_lister_returns_is_checked_and_what_breaks_is_told() {
-    // B02
+fn lister_results_are_validated_and_failures_reported() {
     const LISTER: &str = "demo.AnyLister";
     let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
     let home = Home::new().set(&format!("listing.class={LISTER}")).patient_with(LISTER);
@@ -192,14 +191,15 @@ fn what_a_lister_returns_is_checked_and_what_breaks_is_told() {
         "http://public/default/orders",
     ];
     let pattern = Some("persistent://public/default/orders-.*");
-    // Two are named, one of them twice: it matches, too.
+    // Two of the names are valid results. One of them also matches the lister's pattern and must be listed
+    // only once.
     let properties =
         [("do", "named-or-matching"), ("names", &names.join(" ")), ("pattern", "public/default/orders-eu")];
     let mut connection = Connection::open(weir.pulsar);
     let answer = ask_by(&mut connection, pattern, None, &properties);
     assert_eq!(answer.body.texts(2), [name("orders-eu"), name("orders-of-its-own")]);
     assert_eq!(answer.body.int(3), Some(1));
-    // An error is that of its request, and no list.
+    // A lister failure returns an error for that request, not an empty list.
     for what in ["error", "panic"] {
         let refused = ask_by(&mut connection, pattern, None, &[("do", what)]);
         assert_eq!((refused.kind, refused.body.int(1)), (kind::ERROR, Some(7)), "{refused:?}");
@@ -211,7 +211,7 @@ fn what_a_lister_returns_is_checked_and_what_breaks_is_told() {
 }
 
 #[test]
-fn a_stock_client_that_sends_no_properties_sees_what_a_rule_says() {
+fn listing_rule_applies_to_client_without_properties() {
     let Some(_) = python::interpreter() else { return };
     let weir = Home::new()
         .config("[listing]\nrules = [{ namespace = \"public/default\", properties = { env = \"prod\" } }]\n")
@@ -220,8 +220,8 @@ fn a_stock_client_that_sends_no_properties_sees_what_a_rule_says() {
         let path = format!("/admin/v2/persistent/public/default/{topic}/properties");
         let _ = weir.put(&path, &json!({ "env": env })).ok();
     };
-    // A C++ client keeps a topic without partitions, whatever becomes of it: it looks for a partition to
-    // unsubscribe from (`MultiTopicsConsumerImpl::unsubscribeOneTopicAsync`).
+    // The C++ client never drops a non-partitioned topic, because it looks for a partition to unsubscribe
+    // from (`MultiTopicsConsumerImpl::unsubscribeOneTopicAsync`).
     for (topic, env) in [("orders-test", "test"), ("orders-eu", "prod")] {
         let path = format!("/admin/v2/persistent/public/default/{topic}/partitions");
         let _ = weir.put(&path, &json!(1)).ok();
@@ -241,11 +241,12 @@ fn a_stock_client_that_sends_no_properties_sees_what_a_rule_says() {
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     assert_eq!(consumer.json()["payload"], "orders-eu");
 
-    // One appears, and one vanishes: as all C++ clients do, it deletes its subscription there.
+    // One topic becomes visible and one is hidden. Like all C++-based clients, this one deletes its
+    // subscription on the hidden topic.
     set("orders-test", "prod");
     assert_eq!(consumer.json()["payload"], "orders-test");
     set("orders-eu", "test");
-    wait::until("the client to give the topic up", || {
+    wait::until("the client to unsubscribe from the topic", || {
         let stats = weir.stats("public/default/orders-eu-partition-0");
         if stats["subscriptions"].as_object().unwrap().is_empty() { Ok(()) } else { Err(stats.to_string()) }
     });

@@ -1,4 +1,4 @@
-//! What extensions say: followed over a real socket, bounded, and harmless to whoever reads it.
+//! Guest logs: streamed over a real socket, rate-limited, and escaped.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -13,14 +13,14 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/said";
 
-/// What a terminal would obey, and what would look like a line of weir's own.
+/// Terminal escape sequences and a forged weir log line.
 const NASTY: &str = "\u{1b}[31mred\u{9b}2J\n2026-11-30T00:00:00Z ERROR forged";
 const NASTY_LOGGED: &str = "\\u{1b}[31mred\\u{9b}2J\\n2026-11-30T00:00:00Z ERROR forged";
 
-/// How many followers there may be, as weir has it.
+/// weir's limit on concurrent log followers.
 const MAX_FOLLOWERS: usize = 16;
 
-/// The lines of an answer that goes on.
+/// A streaming log response.
 struct Follower(BufReader<TcpStream>);
 
 impl Follower {
@@ -34,7 +34,8 @@ impl Follower {
         Self(lines)
     }
 
-    /// The next line of JSON, past heads, sizes of chunks and lines of spaces; `None` at the end.
+    /// Returns the next JSON line, skipping headers, chunk sizes and blank padding lines. Returns `None` at
+    /// the end of the stream.
     fn next(&mut self) -> Option<Value> {
         loop {
             let mut line = String::new();
@@ -76,7 +77,7 @@ impl Publisher {
         Self { connection, sent: 0 }
     }
 
-    /// Has the filter log `n` lines.
+    /// Makes the filter log `n` lines.
     fn log(&mut self, n: u64, text: &str) {
         self.tell(n, &[("do", "log"), ("text", text)]);
     }
@@ -90,7 +91,7 @@ impl Publisher {
     }
 }
 
-/// The number of log lines of the class that had this outcome.
+/// Returns the number of the class's log lines with this outcome.
 fn lines(weir: &Weir, outcome: &str) -> u64 {
     weir.metric(&format!("weir_extension_log_lines_total{{class=\"{CLASS}\",outcome=\"{outcome}\"}}"))
 }
@@ -107,27 +108,27 @@ fn check(form: Form) -> Option<()> {
     let shown = weir.command(&["extension", "logs", CLASS, "-n", "1"]);
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("INFO") && shown.trim_end().ends_with(NASTY_LOGGED), "{shown:?}");
-    assert_eq!(shown.chars().filter(|c| c.is_control()).count(), 1, "its line feed: {shown:?}");
-    let logged = wait::until("it to be in the log too", || {
-        weir.log().into_iter().find(|line| line.contains(NASTY_LOGGED)).ok_or("it is not")
+    assert_eq!(shown.chars().filter(|c| c.is_control()).count(), 1, "the only control character should be the line feed: {shown:?}");
+    let logged = wait::until("the line to appear in weir's log", || {
+        weir.log().into_iter().find(|line| line.contains(NASTY_LOGGED)).ok_or("not logged yet")
     });
     assert!(logged.contains(CLASS) && logged.contains("version"), "{logged}");
     let about = format!("{TOPIC}, subscription s");
-    assert_eq!(said["about"], about, "which messages it judged");
+    assert_eq!(said["about"], about, "the line should name the subscription");
     assert!(logged.contains(&about) && shown.contains(&format!("[{about}]")), "{logged}\n{shown}");
 
-    // More than it may in a second, and then nothing: how many are missing is said all the same.
+    // Exceed the per-second limit, then stop logging. The number of dropped lines must still be reported.
     publisher.log(3000, "once more");
     let note = loop {
-        let said = follower.next().expect("nobody ends it");
+        let said = follower.next().expect("the stream stays open");
         match said["text"].as_str().unwrap() {
             "once more" => {}
             other => break other.to_owned(),
         }
     };
-    let missing: u64 = note.split(' ').next()?.parse().expect("it begins with a number");
+    let missing: u64 = note.split(' ').next()?.parse().expect("the notice starts with a number");
     assert!(note.contains("were not logged") && missing > 0, "{note}");
-    wait::until("all of them to be counted", || {
+    wait::until("all lines to be counted", || {
         let (logged, dropped) = (lines(&weir, "logged"), lines(&weir, "dropped"));
         let notes = logged.saturating_sub(1).saturating_sub(3000 - dropped);
         if logged + dropped > 3001 && notes < 60 { Ok(()) } else { Err(format!("{logged}, {dropped}")) }
@@ -137,17 +138,17 @@ fn check(form: Form) -> Option<()> {
 }
 
 #[test]
-fn what_a_component_logs_is_followed_and_limited() {
+fn component_logs_are_streamed_and_rate_limited() {
     let _skipped = check(Form::Component);
 }
 
 #[test]
-fn what_a_library_logs_is_followed_and_limited() {
+fn library_logs_are_streamed_and_rate_limited() {
     let _skipped = check(Form::Native);
 }
 
 #[test]
-fn so_many_may_follow_and_a_stop_waits_for_none() {
+fn followers_are_limited_and_do_not_block_shutdown() {
     let Some(weir) = start(Form::Component) else { return };
     let unknown = weir.call("GET", "/weir/v1/extensions/demo.Unknown/logs", b"");
     assert_eq!(unknown.status, 404, "{unknown}");
@@ -156,18 +157,18 @@ fn so_many_may_follow_and_a_stop_waits_for_none() {
     let wrong = weir.call("GET", &format!("{path}?lines=many"), b"");
     assert_eq!(wrong.status, 400, "{wrong}");
 
-    // None of them reads.
+    // None of these followers reads.
     let mut followers: Vec<Follower> =
         (0..MAX_FOLLOWERS).map(|_| Follower::new(&weir, "follow=true")).collect();
     let one_more = weir.call("GET", &format!("{path}?follow=true"), b"");
     assert_eq!(one_more.status, 503, "{one_more}");
     assert!(one_more.reason().contains("16 others"), "{one_more}");
-    assert_eq!(weir.call("GET", &path, b"").status, 200, "the last lines need no place");
+    assert_eq!(weir.call("GET", &path, b"").status, 200, "reading recent lines should not need a follower slot");
 
-    // One goes, and its place is another's: the command line's.
+    // One follower disconnects, and the CLI takes its slot.
     drop(followers.pop());
     let following = |n: u64| {
-        wait::until("so many to follow", || match weir.metric("weir_log_followers") {
+        wait::until("the expected number of followers", || match weir.metric("weir_log_followers") {
             now if now == n => Ok(()),
             now => Err(now),
         });
@@ -175,10 +176,10 @@ fn so_many_may_follow_and_a_stop_waits_for_none() {
     following(15);
     let command = weir.start_command(&["extension", "logs", CLASS, "-f", "-n", "0"]);
     following(16);
-    // It stays: a message is judged for a consumer that is there.
+    // Keep the connection open, since messages are evaluated only for a connected consumer.
     let mut publisher = Publisher::new(&weir);
     publisher.log(1, "farewell");
-    wait::until("it to be logged", || match weir.log().iter().any(|line| line.contains("farewell")) {
+    wait::until("the line to be logged", || match weir.log().iter().any(|line| line.contains("farewell")) {
         true => Ok(()),
         false => Err("not yet"),
     });
@@ -189,12 +190,12 @@ fn so_many_may_follow_and_a_stop_waits_for_none() {
     assert!(output.status.success() && said.contains("farewell"), "{output:?}");
     for mut follower in followers {
         assert_eq!(follower.next().map(|said| said["text"].clone()), Some(json!("farewell")));
-        assert_eq!(follower.next(), None, "it ends in order");
+        assert_eq!(follower.next(), None, "the stream should end cleanly");
     }
 }
 
 #[test]
-fn what_a_component_prints_is_logged_and_not_without_end() {
+fn component_stdout_is_logged_and_rate_limited() {
     let Some(artifact) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=500ms")).start();
     let _ = weir.register(CLASS, &artifact).ok();

@@ -1,8 +1,8 @@
-//! The integration tests: a real `weir`, the stock Python client, real data, bytes on a socket.
+//! Integration tests with a real `weir` process, stock clients, real data and raw protocol connections.
 //!
-//! One binary, a module for each thing that must be true of the whole.
+//! All tests are in one binary, with one module per feature area.
 
-#![expect(clippy::unwrap_used, reason = "tests, and what they share, say what they expect by panicking")]
+#![expect(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
 mod acknowledgements;
 mod admin_options;

@@ -1,25 +1,26 @@
-//! Many of everything at one time: topics, connections, subscriptions, and filters on some of them.
+//! Scale test with many topics, connections and subscriptions at once, some of them filtered.
 
 mod crowd;
 
 use weir_tests::artifacts::{self, Form};
 use weir_tests::weir::Home;
 
-use crowd::{Crowd, LATE, NUMBERS};
+use crowd::{Crowd, LATE, TARGET_LOAD};
 
-/// What weir may hold, in MiB. It takes some 200; of 4096 that a small machine has, others want some, too.
+/// Maximum resident memory in MiB. weir needs about 200, and must leave space for other processes on a 4 GiB
+/// machine.
 const MEMORY: u64 = 1024;
 
 #[test]
-fn ten_thousand_topics_and_a_thousand_clients_are_served_at_once() {
+fn serves_ten_thousand_topics_and_a_thousand_clients() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
-    // As many a system starts it: each connection is an open file.
+    // 1024 is a common default limit, and each connection needs a file descriptor.
     let weir = Home::new().open_files(1024).patient_with(LATE).start();
     let _ = weir.register(LATE, &late).ok();
-    let mut crowd = Crowd::gather(&weir, NUMBERS);
-    assert_eq!(weir.metric("weir_pulsar_connections"), NUMBERS.connections as u64);
+    let mut crowd = Crowd::gather(&weir, TARGET_LOAD);
+    assert_eq!(weir.metric("weir_pulsar_connections"), TARGET_LOAD.connections as u64);
     crowd.exchange();
-    assert_eq!(weir.metric("weir_delivered_messages_total"), NUMBERS.deliveries() as u64);
+    assert_eq!(weir.metric("weir_delivered_messages_total"), TARGET_LOAD.deliveries() as u64);
     let held = weir.most_resident() >> 20;
-    assert!(held < MEMORY, "weir held {held} MiB");
+    assert!(held < MEMORY, "weir peaked at {held} MiB");
 }

@@ -1,5 +1,5 @@
-//! Every way in which an extension fails, under each policy, in both forms: one table says what becomes of the
-//! message, and over the wire it does.
+//! Failure policy matrix. One table gives the outcome for every failure mode, policy and extension form, and
+//! the tests verify each cell over the wire.
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
@@ -11,51 +11,52 @@ const CLASS: &str = "demo.Misbehaving";
 const ANSWERS_BADLY: &str = "demo.AnswersBadly";
 const POLICIES: [&str; 3] = ["deliver", "withhold", "discard"];
 
-/// How an extension fails.
+/// Failure mode of an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fails {
-    /// At one message, which tells it to by its property `do`: a component, and a library.
+    /// Fails on one message. The values are the `do` property that triggers it in a component and in a
+    /// library.
     At(&'static str, &'static str),
-    /// At one message, by an answer that is none.
+    /// Returns an invalid result for one message.
     BadAnswer,
-    /// It is registered, and weir cannot open it any more.
+    /// Is registered, but can no longer be loaded.
     CannotLoad,
-    /// Nothing is registered under its class.
+    /// Is not registered.
     Missing,
-    /// At every message of several batches: it is left alone.
+    /// Fails on every message of several batches, which opens the circuit breaker.
     Breaker,
 }
 use Fails::{At, BadAnswer, Breaker, CannotLoad, Missing};
 
-/// What becomes of the message; of those beside it nothing else than without it.
+/// Outcome for the failing message. The messages around it are unaffected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Becomes {
-    /// Delivered, and counted as delivered though the filter broke.
+    /// Delivered, and counted as delivered after a filter failure.
     Delivered,
-    /// Delivered, as the filter accepted it in the end: it is trusted, and nothing can cut it. That it was late is
-    /// counted, and said.
+    /// Delivered because the filter eventually accepted it: native code is trusted and cannot be interrupted.
+    /// The missed deadline is counted and logged.
     DeliveredLate,
-    /// Withheld, and in quarantine after some tries.
+    /// Withheld, then quarantined after several attempts.
     SetAside,
-    /// Acknowledged, and counted.
+    /// Acknowledged, and counted as discarded.
     Discarded,
-    /// Delivery waits at the cursor, with a reason; nothing is acknowledged.
+    /// Delivery pauses at the cursor with a reason, and nothing is acknowledged.
     Paused,
-    /// All are delivered, though nobody judged them.
+    /// All messages are delivered without evaluation.
     PassedBy,
-    /// It cannot come to that in this form.
+    /// The failure does not apply to this form.
     Never,
 }
-use Becomes::{Delivered, DeliveredLate, Discarded, Never, PassedBy as Passed, Paused, SetAside};
+use Becomes::{Delivered, DeliveredLate, Discarded, Never, PassedBy, Paused, SetAside};
 
-/// One form's part of a row: of which kind the failure is, and what becomes of the message under each of
-/// [`POLICIES`].
+/// One form's part of a row: the reported failure kind, and the outcome under each of [`POLICIES`].
 type OfForm = (&'static str, [Becomes; 3]);
 
-/// How it fails; what a component comes to, and a library.
+/// Failure modes with their expected results for a component and for a library.
 ///
-/// A library that traps (an illegal instruction, a stack that overflows) ends the process: that is why only trusted
-/// ones are taken. It has the host's memory, and its answers are written by the SDK.
+/// A library that traps, for example on an illegal instruction or a stack overflow, terminates the process,
+/// which is why only trusted libraries are loaded. A library uses the host's memory, and the SDK encodes its
+/// results.
 const TABLE: [(Fails, OfForm, OfForm); 9] = [
     (At("error", "error"), ("error", BROKE), ("error", BROKE)),
     (At("panic", "panic"), ("trap", BROKE), ("panic", BROKE)),
@@ -68,17 +69,17 @@ const TABLE: [(Fails, OfForm, OfForm); 9] = [
     (Breaker, ("trap", NOBODY), ("panic", NOBODY)),
 ];
 
-/// A filter broke on the message.
+/// Outcomes when the filter fails on one message.
 const BROKE: [Becomes; 3] = [Delivered, SetAside, Discarded];
 
-/// Nobody judges.
-const NOBODY: [Becomes; 3] = [Passed, Paused, Paused];
+/// Outcomes when no filter is available.
+const NOBODY: [Becomes; 3] = [PassedBy, Paused, Paused];
 
 fn topic_of(n: usize, policy: &str) -> String {
     format!("persistent://public/default/cell-{n}-{policy}")
 }
 
-/// A topic of its own for each cell, with a producer and a consumer.
+/// One cell of the matrix, with its own topic, producer and consumer.
 struct Cell<'w> {
     weir: &'w Weir,
     what: String,
@@ -94,7 +95,7 @@ impl<'w> Cell<'w> {
         Self::open(weir, n, policy, what)
     }
 
-    /// Of a topic that is bound already.
+    /// Opens the cell for a topic that is already bound.
     fn open(weir: &'w Weir, n: usize, policy: &str, what: String) -> Self {
         let topic = topic_of(n, policy);
         let [mut producer, mut consumer] = [(); 2].map(|()| Connection::open(weir.pulsar));
@@ -119,14 +120,14 @@ impl<'w> Cell<'w> {
         self.sent += 1;
     }
 
-    /// The numbers of the next messages, each acknowledged.
+    /// Receives and acknowledges `count` messages and returns their numbers.
     fn receive(&mut self, count: usize) -> Vec<u64> {
         let mut numbers = Vec::new();
         while numbers.len() < count {
             let message = self.consumer.read_kind(kind::MESSAGE);
             let text = String::from_utf8_lossy(&message.entry).into_owned();
             numbers.push(text.rsplit('#').next().and_then(|number| number.parse().ok()).unwrap());
-            let id = message.body.message(2).expect("a message has a position");
+            let id = message.body.message(2).expect("the message has an ID");
             let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
             self.consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
         }
@@ -140,13 +141,13 @@ impl<'w> Cell<'w> {
         })
     }
 
-    /// One message that fails it, with others around it that it accepts and rejects.
+    /// Checks one failing message among messages that the filter accepts and filters out.
     fn check_one(&mut self, act: &str, kind: &str, becomes: Becomes) {
-        // It shows that it works: else nothing would be discarded on its account.
+        // The filter must succeed once first; otherwise weir would not discard any message because of it.
         self.publish("accept");
         assert_eq!(self.receive(1), [0], "{}", self.what);
         for what in [act, "accept", "reject", "accept"] {
-            // What is always accepted where nothing can be told to reject.
+            // The filter with invalid results cannot filter out messages, so send `accept` instead.
             self.publish(if kind == "bad-answer" && what == "reject" { "accept" } else { what });
         }
         let rejected = u64::from(kind != "bad-answer");
@@ -158,7 +159,7 @@ impl<'w> Cell<'w> {
         let stats = self.until("the backlog to reach 0", |stats| {
             stats["msgBacklog"] == 0 && stats["quarantinedMsgNow"] == is_there
         });
-        assert_eq!(stats["filterRejectedMsgCount"], rejected, "{}: said no: {stats}", self.what);
+        assert_eq!(stats["filterRejectedMsgCount"], rejected, "{}: filtered out: {stats}", self.what);
         for (counter, of) in [
             ("filterBrokeDeliveredMsgCount", Delivered),
             ("filterBrokeWithheldMsgCount", SetAside),
@@ -168,7 +169,7 @@ impl<'w> Cell<'w> {
             assert_eq!(
                 stats[counter],
                 u64::from(becomes == of),
-                "{}: broke: {counter} in {stats}",
+                "{}: failed: {counter} in {stats}",
                 self.what
             );
         }
@@ -180,13 +181,14 @@ impl<'w> Cell<'w> {
         }
     }
 
-    /// Nothing judges; `named` is in the reason.
+    /// Checks the outcome when no filter is available. The pause reason must contain all of `reason_parts`.
     fn check_all(&mut self, acts: &[&str], named: &[&str], becomes: Becomes) {
         for act in acts {
-            // Some ten are read at a time: a filter is left alone after several batches.
+            // Large messages limit a read to about ten, and the circuit breaker opens only after several
+            // batches.
             self.publish_sized(act, 100_000);
         }
-        if becomes == Passed {
+        if becomes == PassedBy {
             let all: Vec<u64> = (0..acts.len() as u64).collect();
             assert_eq!(self.receive(acts.len()), all, "{}", self.what);
             self.until("the backlog to reach 0", |stats| stats["msgBacklog"] == 0);
@@ -196,8 +198,8 @@ impl<'w> Cell<'w> {
         let reason = stats["paused"]["reason"].as_str().unwrap_or_default();
         assert!(named.iter().all(|part| reason.contains(part)), "{}: {reason}", self.what);
         let (backlog, discarded) = (&stats["msgBacklog"], &stats["filterBrokeDiscardedMsgCount"]);
-        assert_eq!((backlog, discarded), (&json!(acts.len()), &json!(0)), "{}: a backlog stays", self.what);
-        assert_eq!(stats["quarantinedMsgNow"], 0, "{}: no attempt is counted: {stats}", self.what);
+        assert_eq!((backlog, discarded), (&json!(acts.len()), &json!(0)), "{}: the backlog should remain", self.what);
+        assert_eq!(stats["quarantinedMsgNow"], 0, "{}: no attempt should be counted: {stats}", self.what);
     }
 }
 
@@ -206,7 +208,7 @@ fn check(form: Form) -> Option<()> {
     let home = Home::new()
         .set("plugins.poll=100ms")
         .set("plugins.trial-messages=0")
-        // For a machine that is busy with other things: what is cut, is cut later.
+        // A longer deadline allows for a busy machine.
         .set(&format!("extensions.\"{CLASS}\".deadline=500ms"))
         .set("broker.withhold-first-pause=2s")
         .set("broker.withhold-longest-pause=2s")
@@ -225,7 +227,7 @@ fn check(form: Form) -> Option<()> {
         let (kind, becomes) = if form == Form::Component { component } else { library };
         (fails, kind, becomes)
     };
-    // One thread a cell: they wait for pauses.
+    // Run each cell on its own thread, since they spend most of their time in backoffs.
     std::thread::scope(|scope| {
         for n in (0..TABLE.len()).filter(|n| of(*n).0 != CannotLoad) {
             for (policy, becomes) in
@@ -251,29 +253,29 @@ fn check(form: Form) -> Option<()> {
                         let named = [CLASS, "breaks on every message", kind];
                         cell.check_all(&["panic"; 45], &named, becomes);
                     }
-                    CannotLoad => unreachable!("it is left out here"),
+                    CannotLoad => unreachable!("this row is tested separately"),
                 });
             }
         }
     });
     let counts = weir.extension(CLASS)?["counts"].clone();
     let (broke, rejected) = (counts["broke"].as_u64(), counts["rejected"].as_u64());
-    assert!(broke >= Some(6) && rejected >= Some(9), "said no and broke are told apart: {counts}");
+    assert!(broke >= Some(6) && rejected >= Some(9), "filtered-out and failed messages should be counted separately: {counts}");
     let is_late = TABLE.into_iter().any(|(_, component, library)| {
         let (_, becomes) = if form == Form::Component { component } else { library };
         becomes.contains(&DeliveredLate)
     });
-    assert_eq!(counts["late-calls"].as_u64() >= Some(3), is_late, "a deadline is detected: {counts}");
+    assert_eq!(counts["late-calls"].as_u64() >= Some(3), is_late, "missed deadlines should be counted: {counts}");
     let said = weir.log().iter().any(|line| line.contains("a native filter took longer than its deadline"));
     assert_eq!(said, is_late);
     let kinds: Vec<&str> = counts["broken-calls"].as_object()?.keys().map(String::as_str).collect();
     for (n, (fails, ..)) in TABLE.into_iter().enumerate() {
         let kind = of(n).1;
         let is_call = matches!(fails, At(act, _) if act != "error") && !kind.is_empty();
-        assert!(!is_call || kinds.contains(&kind), "{kind} is counted by itself: {counts}");
+        assert!(!is_call || kinds.contains(&kind), "{kind} should have its own counter: {counts}");
     }
 
-    // It is bound as long as it can be used; then it is there, and cannot be opened any more.
+    // Bind the class while it is usable, then make it unloadable.
     let n = TABLE.iter().position(|(fails, ..)| *fails == CannotLoad)?;
     for policy in POLICIES {
         weir.bind(&topic_of(n, policy), "s", CLASS, &Value::Null, policy);
@@ -299,7 +301,7 @@ fn check(form: Form) -> Option<()> {
     Some(())
 }
 
-/// The file of weir's own that holds these bytes.
+/// Returns the name, a SHA-256 digest, of the stored file with this content.
 fn sha256_of(folder: &std::path::Path, artifact: &[u8]) -> String {
     let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
     let mut same = files.filter(|file| std::fs::read(file).unwrap() == artifact);
@@ -307,11 +309,11 @@ fn sha256_of(folder: &std::path::Path, artifact: &[u8]) -> String {
 }
 
 #[test]
-fn a_component_fails_in_every_way_under_every_policy() {
+fn component_failures_follow_each_policy() {
     let _skipped = check(Form::Component);
 }
 
 #[test]
-fn a_library_fails_in_every_way_under_every_policy() {
+fn library_failures_follow_each_policy() {
     let _skipped = check(Form::Native);
 }

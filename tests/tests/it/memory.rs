@@ -1,4 +1,4 @@
-//! What one peer can make weir hold: a client that gives permits and does not read.
+//! Memory that one peer can tie up by granting permits without reading.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/memory";
 
-/// Subscriptions of the peer that does not read.
+/// Number of subscriptions of the stalled peer.
 const SUBSCRIPTIONS: u64 = 32;
 const ENTRIES: u64 = 64;
 const ENTRY_BYTES: usize = 256 << 10;
-/// `limits.pending-deliveries` of the test.
+/// Value of `limits.pending-deliveries` in this test.
 const BOUND: u64 = 8 << 20;
-/// What the two sockets between weir and the peer may hold.
+/// Allowance for the socket buffers between weir and the peer.
 const SOCKETS: u64 = 12 << 20;
 
-/// Bytes of entries that weir has taken from the disk for the peer that does not read, and that are not
-/// acknowledged: in its queues, or written to the socket.
+/// Returns the unacknowledged bytes that weir has read from disk for the stalled peer, whether queued or
+/// already written to the socket.
 fn out(weir: &Weir) -> u64 {
     let stats = weir.stats("public/default/memory");
     let subscriptions = stats["subscriptions"].as_object().unwrap();
@@ -26,7 +26,7 @@ fn out(weir: &Weir) -> u64 {
     deaf.map(|(_, one)| one["unackedMessages"].as_u64().unwrap()).sum::<u64>() * ENTRY_BYTES as u64
 }
 
-/// Bytes of entries in memory on their way to consumers.
+/// Returns the bytes of entries held in memory for delivery.
 fn delivering(weir: &Weir) -> u64 {
     weir.metric("weir_delivering_bytes")
 }
@@ -40,7 +40,7 @@ fn flow(connection: &mut Connection, consumer: u64) {
 }
 
 #[test]
-fn a_peer_that_does_not_read_holds_a_bounded_amount() {
+fn stalled_peer_uses_bounded_memory() {
     let weir = Home::new()
         .set("limits.max-message-size=1MiB")
         .set(&format!("limits.pending-deliveries={BOUND}"))
@@ -56,12 +56,12 @@ fn a_peer_that_does_not_read_holds_a_bounded_amount() {
         subscribe(&mut deaf, &format!("deaf-{consumer}"), consumer);
     }
     (1..=SUBSCRIPTIONS).for_each(|consumer| flow(&mut deaf, consumer));
-    wait::until("the connection's room to be taken", || match delivering(&weir) {
+    wait::until("the connection's memory budget to be used up", || match delivering(&weir) {
         held if held > BOUND - (2 << 20) => Ok(()),
         held => Err(held),
     });
 
-    // Somebody else is served meanwhile, from the first entry to the last, and more than once.
+    // Other consumers can still read the whole topic, repeatedly.
     for round in 0..4 {
         let mut other = Connection::open(weir.pulsar);
         subscribe(&mut other, &format!("other-{round}"), 1);
@@ -71,14 +71,14 @@ fn a_peer_that_does_not_read_holds_a_bounded_amount() {
             assert!(delivering(&weir) <= 2 * BOUND);
         }
     }
-    wait::until("the others' bytes to be given back", || match delivering(&weir) {
+    wait::until("the other consumers' memory to be released", || match delivering(&weir) {
         held if held <= BOUND => Ok(()),
         held => Err(held),
     });
     let out = out(&weir);
-    assert!(out < BOUND + SOCKETS, "a peer that does not read was sent {} MiB", out >> 20);
+    assert!(out < BOUND + SOCKETS, "the stalled peer was sent {} MiB", out >> 20);
 
-    // It reads after all: everything comes, to each of its consumers in order.
+    // Once the peer reads, each of its consumers receives all messages in order.
     let mut next: BTreeMap<u64, u64> = BTreeMap::new();
     for _ in 0..SUBSCRIPTIONS * ENTRIES {
         let message = deaf.read_kind(kind::MESSAGE);
@@ -88,7 +88,7 @@ fn a_peer_that_does_not_read_holds_a_bounded_amount() {
         *expected += 1;
     }
     assert_eq!(next.len() as u64, SUBSCRIPTIONS);
-    wait::until("all bytes to be given back", || match delivering(&weir) {
+    wait::until("all memory to be released", || match delivering(&weir) {
         0 => Ok(()),
         held => Err(held),
     });

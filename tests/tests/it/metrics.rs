@@ -1,4 +1,5 @@
-//! `/metrics`: read by Prometheus' own parser, named by its conventions, and true.
+//! `/metrics` is accepted by Prometheus' own parser, follows its naming conventions, and reports correct
+//! values.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +13,12 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Swap";
 const TOPIC: &str = "persistent://public/default/figures";
 
-/// What a scrape says, line by line; `None` without an interpreter.
+/// Scrapes and parses the metrics. Returns `None` if there is no Python interpreter.
 fn scrape(weir: &Weir) -> Option<Vec<Value>> {
     Some(python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)])?.rest())
 }
 
-/// The sum of the samples of a name that have these labels.
+/// Returns the sum of the samples with this name and these labels.
 #[track_caller]
 fn value(scraped: &[Value], name: &str, labels: &[(&str, &str)]) -> f64 {
     let has = |sample: &&Value| {
@@ -31,20 +32,21 @@ fn value(scraped: &[Value], name: &str, labels: &[(&str, &str)]) -> f64 {
 /// Source: <https://prometheus.io/docs/practices/naming/>.
 fn check_conventions(scraped: &[Value]) {
     const LABELS: [&str; 5] = ["class", "version", "form", "outcome", "le"];
-    /// Pulsar's names for what filters say, of a bounded number of subscriptions.
+    /// Prefix of the Pulsar-compatible filter metrics, which are exported for a bounded number of
+    /// subscriptions.
     const PULSARS: &str = "pulsar_subscription_filter_";
     let mut names = BTreeSet::new();
     for family in scraped.iter().filter(|line| line["name"].is_string()) {
         let (name, unit) = (family["name"].as_str().unwrap(), family["unit"].as_str().unwrap_or_default());
         assert!(name.starts_with("weir_") || name.starts_with(PULSARS), "{family}");
-        assert!(names.insert(name.to_owned()), "told twice: {family}");
+        assert!(names.insert(name.to_owned()), "duplicate metric family: {family}");
         assert!(!family["help"].as_str().unwrap().is_empty(), "{family}");
         assert_ne!(family["type"], "unknown", "{family}");
         if name.starts_with(PULSARS) {
             continue;
         }
         for wrong in ["microseconds", "milliseconds", "_ms", "kib", "_total"] {
-            assert!(!name.contains(wrong), "{family} is not in a base unit, or says what its samples add");
+            assert!(!name.contains(wrong), "{family} is not in a base unit, or its name contains a sample suffix");
         }
         assert!(unit.is_empty() || name.ends_with(&format!("_{unit}")), "{family}");
     }
@@ -52,14 +54,15 @@ fn check_conventions(scraped: &[Value]) {
     let is_ours = |line: &&Value| line["sample"].as_str().is_some_and(|name| !name.starts_with(PULSARS));
     for sample in scraped.iter().filter(is_ours) {
         for label in sample["labels"].as_object().unwrap().keys() {
-            assert!(LABELS.contains(&label.as_str()), "a label without bounds: {sample}");
+            assert!(LABELS.contains(&label.as_str()), "label with unbounded cardinality: {sample}");
         }
     }
 }
 
-/// Counters do not fall: not when another build of the same version is swapped in, nor when nothing is in force.
+/// Counters never decrease, neither when another build of the same version is activated nor when no version
+/// is active.
 #[test]
-fn counters_go_on_over_a_swap_that_keeps_the_version() {
+fn counters_continue_across_swap_with_same_version() {
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &odd).ok();
@@ -85,7 +88,7 @@ fn counters_go_on_over_a_swap_that_keeps_the_version() {
     };
     accept(3);
     assert_eq!(accepted(&weir), 3);
-    // Another artifact: a custom section at its end.
+    // A different artifact, with a custom section appended.
     let _ = weir.register(CLASS, &[&odd[..], &[0, 2, 1, b'x']].concat()).ok();
     assert_eq!(weir.extension(CLASS).unwrap()["version"], version);
     assert_eq!(accepted(&weir), 3);
@@ -101,7 +104,7 @@ fn counters_go_on_over_a_swap_that_keeps_the_version() {
 }
 
 #[test]
-fn metrics_are_read_by_prometheus_and_are_true() {
+fn metrics_parse_with_prometheus_and_are_correct() {
     let (Some(odd), Some(native)) =
         (artifacts::read("odd", Form::Component), artifacts::read("urgent-west", Form::Native))
     else {
@@ -116,7 +119,7 @@ fn metrics_are_read_by_prometheus_and_are_true() {
 
     let _ = weir.register(CLASS, &odd).ok();
     weir.home().drop_file("urgent-west.so", &native);
-    wait::until("the library to be in force", || match weir.get("/weir/v1/extensions") {
+    wait::until("the library to become active", || match weir.get("/weir/v1/extensions") {
         Value::Array(all) if all.iter().any(|one| one["form"] == "native") => Ok(()),
         other => Err(other),
     });
@@ -126,12 +129,12 @@ fn metrics_are_read_by_prometheus_and_are_true() {
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
-    // Three odd numbers, two even ones, and one that is none.
+    // Three odd numbers, two even numbers and one non-number.
     for (i, n) in (0..).zip(["1", "2", "3", "4", "5", "six"]) {
         let sent = entry("p", i, &[("n", n)], n.as_bytes());
         connection.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, i), &sent));
         if i == 0 {
-            // Until it has given a verdict, no thread keeps an instance.
+            // No thread retains an instance until the filter has returned a verdict.
             let _ = connection.read_kind(kind::MESSAGE);
         }
     }
@@ -140,7 +143,7 @@ fn metrics_are_read_by_prometheus_and_are_true() {
     }
 
     let scraped = wait::until("the last message to be withheld", || {
-        let scraped = scrape(&weir).expect("it was there before");
+        let scraped = scrape(&weir).expect("the interpreter was available before");
         match value(&scraped, "weir_withheld_messages", &[]) {
             1.0 => Ok(scraped),
             other => Err(other),
@@ -166,21 +169,21 @@ fn metrics_are_read_by_prometheus_and_are_true() {
     ] {
         assert_eq!(value(&scraped, name, &[]), expected, "{name}");
     }
-    // By Winch, and by Cranelift behind it: whether that is done by now, nobody has said.
+    // Winch has compiled the component; the background Cranelift compilation may not have finished.
     let compilations = value(&scraped, "weir_extension_compilations_total", &[]);
     assert!((1.0..=2.0).contains(&compilations), "{compilations}");
     let of =
         |outcome| value(&scraped, "weir_extension_messages_total", &[("class", CLASS), ("outcome", outcome)]);
     assert_eq!((of("accepted"), of("rejected"), of("rescheduled")), (3.0, 2.0, 0.0));
-    assert!(of("broke") >= 1.0, "said no and broke are told apart");
+    assert!(of("broke") >= 1.0, "failures should be counted separately from filtered-out messages");
     assert!(
         value(&scraped, "weir_extension_calls_total", &[("class", CLASS), ("outcome", "answered")]) >= 2.0
     );
     assert!(value(&scraped, "weir_extension_call_seconds_sum", &[("class", CLASS)]) > 0.0);
     let timed = value(&scraped, "weir_extension_call_seconds_count", &[("class", CLASS)]);
-    assert!((1.0..=7.0).contains(&timed), "a batch each at most, and the one that is judged again: {timed}");
+    assert!((1.0..=7.0).contains(&timed), "expected at most one call per message and one retry: {timed}");
     let longest = value(&scraped, "weir_extension_call_seconds_bucket", &[("class", CLASS), ("le", "+Inf")]);
-    assert_eq!(longest, timed, "buckets are added up");
+    assert_eq!(longest, timed, "buckets should be cumulative");
     assert!(value(&scraped, "weir_extension_instances", &[("class", CLASS)]) >= 1.0);
     assert!(value(&scraped, "weir_extension_compile_seconds_total", &[]) > 0.0);
     assert!(value(&scraped, "weir_extension_version_compile_seconds_total", &[("class", CLASS)]) > 0.0);

@@ -1,4 +1,4 @@
-//! Addresses that others can reach: who may register, where clients are sent, and peers that dawdle.
+//! Listening on public addresses: authorization of changes, advertised addresses, and slow peers.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,7 +14,7 @@ const CLASS: &str = "demo.Swap";
 const TOPIC: &str = "persistent://public/default/network";
 
 #[test]
-fn registering_from_elsewhere_needs_the_token() {
+fn changes_on_public_address_require_token() {
     let Some(component) = artifacts::read("odd", Form::Component) else { return };
     let weir = Home::new().set("listen.admin=0.0.0.0:0").start();
     let token = std::fs::read_to_string(weir.home().data().join("token")).unwrap();
@@ -40,7 +40,7 @@ fn registering_from_elsewhere_needs_the_token() {
             assert!(answer.reason().contains("token"), "{answer}");
         }
     }
-    assert_eq!(weir.get("/weir/v1/bindings"), json!([]), "reading needs none, and nothing was changed");
+    assert_eq!(weir.get("/weir/v1/bindings"), json!([]), "reads should need no token, and nothing should have changed");
     assert_eq!(weir.in_force(CLASS), None);
 
     let right = format!("Bearer {token}");
@@ -54,14 +54,14 @@ fn registering_from_elsewhere_needs_the_token() {
     assert_eq!(bound.status.code(), Some(0), "{bound:?}");
     assert_eq!(weir.get("/weir/v1/bindings").as_array().map(Vec::len), Some(1));
 
-    // The next start has the same one.
+    // The token survives a restart.
     let weir = weir.kill().start();
     let answer = weir.try_call("PUT", &class, &[("Authorization", &right)], &component).unwrap();
     assert_eq!((answer.status, answer.json()["unchanged"].as_bool()), (200, Some(true)), "{answer}");
 }
 
 #[test]
-fn lookups_send_clients_to_the_advertised_address() {
+fn lookup_returns_advertised_address() {
     let weir = Home::new().set("listen.advertised=weir.example:7650").start();
     let mut connection = Connection::open(weir.pulsar);
     connection.send(kind::LOOKUP, Fields::new().bytes(1, TOPIC).int(2, 1));
@@ -71,14 +71,14 @@ fn lookups_send_clients_to_the_advertised_address() {
 }
 
 #[test]
-fn admin_peers_that_dawdle_make_room_for_others() {
+fn idle_admin_connections_are_closed_for_new_clients() {
     let weir = Home::new().set("limits.admin-connections=3").set("limits.admin-idle=1s").start();
     let open = || {
         let stream = TcpStream::connect(weir.admin).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream
     };
-    // One says nothing, one stops within its head, one within its body: all there may be.
+    // Fill the connection limit: one peer sends nothing, one stalls in the request head, and one in the body.
     let (silent, mut head) = (open(), open());
     head.write_all(b"GET /weir/v1/re").unwrap();
     let body = http::send_head(weir.admin, "PUT", "/weir/v1/bindings", &[("Content-Length", "100")]).unwrap();
@@ -92,7 +92,7 @@ fn admin_peers_that_dawdle_make_room_for_others() {
 }
 
 #[test]
-fn a_consumer_that_does_not_read_holds_up_no_stop() {
+fn stalled_consumer_does_not_block_shutdown() {
     let weir = Home::new().set("limits.drain-timeout=12s").start();
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -103,21 +103,21 @@ fn a_consumer_that_does_not_read_holds_up_no_stop() {
     let mut deaf = Connection::open(weir.pulsar);
     assert_eq!(deaf.subscribe(TOPIC, "deaf", 2, 2).kind, kind::SUCCESS);
     deaf.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
-    // It acknowledges the first of them, and reads no further.
+    // The consumer acknowledges the first message and then stops reading.
     let first = deaf.read_kind(kind::MESSAGE);
     let id = first.body.message(2).unwrap();
     let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
     deaf.write(&frame_with(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id), &[]));
-    // An acknowledgement has no answer: a stop that came before it was read would not have to keep it.
+    // ACK has no response, so wait until it is processed. A shutdown would not have to persist an unread one.
     weir.wait_for_backlog("public/default/network", "deaf", 39);
     let log = weir.log_so_far();
     let (home, status) = weir.stop();
     assert!(status.success(), "{status}");
-    // Everything else was ended in order: the last word is not that there was no time for it.
-    wait::until("the end to be logged", || {
+    // The shutdown must complete cleanly rather than time out.
+    wait::until("the shutdown to be logged", || {
         let log = log.lock();
         if log.iter().any(|line| line.contains("stopped")) { Ok(()) } else { Err(log.join("\n")) }
     });
     let weir = home.start();
-    assert_eq!(weir.backlog("public/default/network", "deaf"), 39, "its cursor was written");
+    assert_eq!(weir.backlog("public/default/network", "deaf"), 39, "the cursor should have been persisted");
 }

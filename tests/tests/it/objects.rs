@@ -1,4 +1,4 @@
-//! `weir object`: an object from somewhere is told and verified without a running weir.
+//! `weir object` describes and verifies an offloaded object without a running server.
 
 use std::process::{Command, Output};
 
@@ -11,7 +11,7 @@ fn inspect(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn an_object_says_what_it_is() {
+fn inspect_describes_object() {
     let golden = workspace().join("host/store/src/object/golden.ledger");
     let golden = golden.to_str().unwrap();
     let told = inspect(&[golden, "-o", "json"]);
@@ -29,7 +29,7 @@ fn an_object_says_what_it_is() {
 }
 
 #[test]
-fn what_is_wrong_with_one_is_told_with_its_place() {
+fn inspect_reports_damage_with_its_offset() {
     let golden = std::fs::read(workspace().join("host/store/src/object/golden.ledger")).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bad.ledger");

@@ -1,4 +1,4 @@
-//! Offload: older ledgers go to an object store, and nobody who reads notices.
+//! Offloading of older ledgers to an object store, transparently to readers.
 
 mod admin;
 mod azure;
@@ -20,7 +20,7 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/old";
 
-/// Ledgers of ten entries, of which nothing is deleted, and a folder for objects.
+/// Returns a home with ten-entry ledgers, unlimited retention, and a directory as the object store.
 pub(crate) fn home() -> Home {
     let home = Home::new();
     let to = format!("offload.to={}", archive(&home).display());
@@ -47,12 +47,12 @@ fn path(topic: &str, under: &str) -> String {
     format!("{}/{under}", address(topic))
 }
 
-/// Publishes the numbers of a range, one an entry.
+/// Publishes each number of the range as one entry.
 fn publish(weir: &Weir, topic: &str, numbers: std::ops::Range<u64>) {
     publish_padded(weir, topic, numbers, 0);
 }
 
-/// The same, with so many bytes in front of every other one.
+/// Like `publish`, with `bytes` of padding before every other number.
 fn publish_padded(weir: &Weir, topic: &str, numbers: std::ops::Range<u64>, bytes: usize) {
     let mut client = Connection::open(weir.pulsar);
     assert_eq!(client.producer(topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -63,10 +63,10 @@ fn publish_padded(weir: &Weir, topic: &str, numbers: std::ops::Range<u64>, bytes
     }
 }
 
-/// Reads from the earliest message on; gives the numbers.
+/// Reads `count` messages from the earliest position and returns their numbers.
 fn read(weir: &Weir, topic: &str, count: usize) -> Vec<u64> {
     let mut client = Connection::open(weir.pulsar);
-    // A reader leaves no subscription behind.
+    // Use a reader, so that no subscription remains.
     let body = Fields::new().bytes(1, topic).bytes(2, "reader").int(3, 0).int(4, 1);
     client.send(kind::SUBSCRIBE, body.int(5, 1).int(8, 0).int(13, 1));
     client.read_kind(kind::SUCCESS);
@@ -74,13 +74,13 @@ fn read(weir: &Weir, topic: &str, count: usize) -> Vec<u64> {
     (0..count).map(|_| number(&client.read_kind(kind::MESSAGE).entry)).collect()
 }
 
-/// The number behind an entry's last `#`.
+/// Returns the number after the last `#` in an entry.
 fn number(entry: &[u8]) -> u64 {
     let at = entry.iter().rposition(|byte| *byte == b'#').unwrap();
     std::str::from_utf8(&entry[at + 1..]).unwrap().parse().unwrap()
 }
 
-/// Whether each ledger is offloaded, oldest first.
+/// Returns whether each ledger is offloaded, oldest first.
 fn offloaded(weir: &Weir, topic: &str) -> Vec<bool> {
     let stats = weir.get(&path(topic, "internalStats"));
     stats["ledgers"].as_array().unwrap().iter().map(|one| one["offloaded"].as_bool().unwrap()).collect()
@@ -97,7 +97,7 @@ fn status(weir: &Weir, topic: &str) -> Value {
     weir.get(&path(topic, "offload"))
 }
 
-/// Asks for everything in front of a ledger.
+/// Triggers offloading of all ledgers before `ledger`.
 fn trigger(weir: &Weir, topic: &str, ledger: u64) -> Answer {
     weir.put(&path(topic, "offload"), &json!({ "ledgerId": ledger, "entryId": 0, "partitionIndex": -1 }))
 }
@@ -108,20 +108,20 @@ fn last_ledger(weir: &Weir, topic: &str) -> u64 {
 }
 
 fn until_ended(weir: &Weir, topic: &str) -> Value {
-    wait::until("the offload to end", || match status(weir, topic) {
+    wait::until("the offload to finish", || match status(weir, topic) {
         status if status["status"] == "RUNNING" => Err(status.to_string()),
         status => Ok(status),
     })
 }
 
 fn until_logged(weir: &Weir, text: &str) {
-    wait::until(&format!("the log to say {text:?}"), || {
+    wait::until(&format!("the log to contain {text:?}"), || {
         let log = weir.log().join("\n");
         if log.contains(text) { Ok(()) } else { Err(log) }
     });
 }
 
-/// What a command says on both outputs, and whether it went well.
+/// Runs a CLI command and returns whether it succeeded, along with its stdout and stderr.
 fn said(weir: &Weir, arguments: &[&str]) -> (bool, String) {
     let output = weir.command(arguments);
     let text = [output.stdout, output.stderr].concat();
@@ -130,9 +130,10 @@ fn said(weir: &Weir, arguments: &[&str]) -> (bool, String) {
 
 const NOT_RUN: &str = "Offload has not been run for persistent://public/default/old since broker startup\n";
 
-/// Case B08.
+/// Covers an empty topic, a topic below the threshold, invalid message IDs, and a topic with only an open
+/// ledger.
 #[test]
-fn nothing_to_offload_is_no_failure_and_no_offload() {
+fn nothing_to_offload_is_reported_without_moving_data() {
     let weir = home().start();
     let by_size = |size: &str| said(&weir, &["topic", "offload", "old", "-s", size]);
     assert_eq!(weir.call("PUT", &address(TOPIC), b"{}").status, 204);
@@ -155,7 +156,7 @@ fn nothing_to_offload_is_no_failure_and_no_offload() {
     }
     assert_eq!(status(&weir, TOPIC)["status"], "NOT_RUN");
 
-    // One ledger, which is open: it stays, and is read.
+    // The only ledger is open, so it stays local and remains readable.
     let open = last_ledger(&weir, TOPIC);
     let expected = format!(
         "Offload triggered for {TOPIC} for messages before {open}:0:-1\nOffload was a success\n\
@@ -167,7 +168,7 @@ fn nothing_to_offload_is_no_failure_and_no_offload() {
     assert_eq!((offloaded(&weir, TOPIC), read(&weir, TOPIC, 5)), (vec![false], (0..5).collect()));
     assert_eq!(files(&archive(weir.home())), Vec::<PathBuf>::new());
 
-    assert_eq!(trigger(&weir, TOPIC, 999).status, 204, "as Pulsar: the status tells");
+    assert_eq!(trigger(&weir, TOPIC, 999).status, 204, "as in Pulsar, the error should appear in the status");
     let ended = until_ended(&weir, TOPIC);
     assert_eq!(
         (&ended["status"], &ended["lastError"]),
@@ -180,9 +181,8 @@ fn nothing_to_offload_is_no_failure_and_no_offload() {
     );
 }
 
-/// Part of case B09.
 #[test]
-fn a_size_is_read_as_pulsar_admin_reads_it() {
+fn size_is_parsed_like_pulsar_admin() {
     let weir = home().start();
     publish(&weir, TOPIC, 0..25);
     for (size, reason) in [
@@ -204,7 +204,7 @@ fn a_size_is_read_as_pulsar_admin_reads_it() {
 }
 
 #[test]
-fn a_stock_consumer_reads_from_the_object_store_on_to_local_disk() {
+fn stock_consumer_reads_across_object_store_and_disk() {
     let weir = home().set("offload.deletion-lag=0s").start();
     let url = weir.service_url();
     let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]) else { return };
@@ -235,17 +235,17 @@ fn a_stock_consumer_reads_from_the_object_store_on_to_local_disk() {
     let [in_objects, all] = ["offloadedStorageSize", "storageSize"].map(|name| stats[name].as_u64().unwrap());
     assert!(in_objects > all / 2 && in_objects < all, "{stats}");
 
-    // Whoever deletes a topic deletes its objects.
+    // Deleting a topic deletes its objects.
     assert_eq!(files(&archive(weir.home())).len(), 9);
     assert!(said(&weir, &["topic", "delete", "old"]).0);
-    wait::until("its objects to go", || match files(&archive(weir.home())) {
+    wait::until("the topic's objects to be deleted", || match files(&archive(weir.home())) {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
     });
 }
 
 #[test]
-fn a_filter_judges_from_the_object_store_on_to_local_disk() {
+fn filter_evaluates_across_object_store_and_disk() {
     let weir = home().set("offload.threshold-size=0B").set("offload.deletion-lag=0s").start();
     let url = weir.service_url();
     let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]) else { return };
@@ -255,7 +255,8 @@ fn a_filter_judges_from_the_object_store_on_to_local_disk() {
     assert_eq!(producer.rest().len(), 250);
     until_offloaded(&weir, TOPIC, &[true, true, false]);
     until_only_objects_are_left(&weir, 2);
-    // Local disk begins at 200. In both places there are batches that pass whole, in part and not at all.
+    // Messages from 200 on are on local disk. Both locations have batches that pass fully, partly and not at
+    // all.
     let wanted = json!({ "expression": "n BETWEEN 185 AND 214 OR n < 5 OR n > 248" });
     weir.bind(TOPIC, "s", "weir.Sql92", &wanted, "withhold");
     let said = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).unwrap().rest();
@@ -264,9 +265,9 @@ fn a_filter_judges_from_the_object_store_on_to_local_disk() {
     weir.wait_for_backlog("public/default/old", "s", 0);
 }
 
-/// Waits until local disk has dropped so many ledgers.
+/// Waits until the local copies of this many ledgers have been deleted.
 fn until_only_objects_are_left(weir: &Weir, ledgers: usize) {
-    wait::until("copies on disk to be dropped", || {
+    wait::until("the local copies to be deleted", || {
         let log = weir.log();
         match log.iter().filter(|line| line.contains("only the object of a ledger is left")).count() {
             dropped if dropped >= ledgers => Ok(()),
@@ -276,7 +277,7 @@ fn until_only_objects_are_left(weir: &Weir, ledgers: usize) {
 }
 
 #[test]
-fn a_partitioned_topic_is_offloaded_partition_by_partition() {
+fn partitioned_topic_is_offloaded_per_partition() {
     let weir = home().start();
     let base = "persistent://public/default/parts";
     assert!(said(&weir, &["topic", "create", "parts", "--partitions", "2"]).0);
@@ -298,7 +299,7 @@ fn a_partitioned_topic_is_offloaded_partition_by_partition() {
 }
 
 #[test]
-fn nowhere_to_offload_to_is_told_by_the_status() {
+fn missing_object_store_is_reported_in_status() {
     let weir = keeps_everything(Home::new()).start();
     publish(&weir, TOPIC, 0..25);
     let (ended, told) = said(&weir, &["topic", "offload", "old", "-s", "0", "-w"]);
@@ -306,7 +307,7 @@ fn nowhere_to_offload_to_is_told_by_the_status() {
     assert!(!ended && told.contains(reason), "{told}");
     publish(&weir, "persistent://public/default/new", 0..1);
     let (ended, told) = said(&weir, &["topic", "offload", "new", "-s", "0", "-w"]);
-    assert!(!ended && told.contains(reason), "though there is nothing to move yet: {told}");
-    let refused = Home::new().set("offload.to=/dev/null/x").try_start().err().expect("no folder");
+    assert!(!ended && told.contains(reason), "expected an error even with nothing to offload: {told}");
+    let refused = Home::new().set("offload.to=/dev/null/x").try_start().err().expect("startup should fail");
     assert!(refused.log.contains("offload.to: \"/dev/null/x\" cannot be used"), "{}", refused.log);
 }

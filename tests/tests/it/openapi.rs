@@ -1,4 +1,4 @@
-//! The OpenAPI page: what it describes is served.
+//! Every operation in the OpenAPI document is served.
 
 use std::io::{BufRead as _, BufReader};
 
@@ -6,7 +6,7 @@ use weir_tests::http;
 use weir_tests::weir::Home;
 
 #[test]
-fn what_the_page_describes_is_served() {
+fn documented_operations_are_served() {
     let weir = Home::new().start();
     let page = weir.get("/openapi.json");
     assert_eq!(page["openapi"], "3.1.0");
@@ -18,7 +18,8 @@ fn what_the_page_describes_is_served() {
             .collect::<Vec<_>>()
             .join("/");
         for method in methods.as_object().unwrap().keys() {
-            // Its first line is enough: some answers go on. What is named is not there, and nothing of it is sent.
+            // Read only the head, since some responses are streams. The placeholder names do not exist, and
+            // no body is sent.
             let stream =
                 http::send_head(weir.admin, &method.to_uppercase(), &path, &[("Content-Length", "0")]);
             let mut answer = BufReader::new(stream.unwrap()).lines().map(Result::unwrap);

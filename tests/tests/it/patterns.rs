@@ -1,5 +1,5 @@
-//! Topics by pattern, as they come, go and come again, and under names of all kinds: what listings say, and what
-//! the stock Python client receives.
+//! Pattern subscriptions with topics that are created, deleted and recreated, and with unusual names. Checks
+//! both the listings and what the stock Python client receives.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,7 +17,7 @@ pub(super) fn full(local: &str) -> String {
     format!("persistent://public/default/{local}")
 }
 
-/// A segment of an address.
+/// Percent-encodes a URL path segment.
 fn encoded(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
@@ -36,7 +36,7 @@ fn delete(weir: &Weir, local: &str, more: &str) {
     let _ = weir.call("DELETE", &path, b"").ok();
 }
 
-/// The full names that REST lists, in order.
+/// Returns the sorted full topic names from the REST listing.
 fn listed(weir: &Weir) -> Vec<String> {
     let listed = weir.get(TOPICS);
     let mut names: Vec<String> =
@@ -45,7 +45,7 @@ fn listed(weir: &Weir) -> Vec<String> {
     names
 }
 
-/// GET_TOPICS_OF_NAMESPACE, answered by names or an error.
+/// Sends GET_TOPICS_OF_NAMESPACE and returns the response, which may be an error.
 fn list(connection: &mut Connection, request: u64, pattern: Option<&str>) -> Received {
     let mut body = Fields::new().int(1, request).bytes(2, "public/default");
     if let Some(pattern) = pattern {
@@ -64,7 +64,7 @@ pub(super) fn publish(connection: &mut Connection, topic: &str, producer: u64, p
     connection.read();
 }
 
-/// A stock consumer that looks for topics each second, from the first message on.
+/// Starts a stock pattern consumer that discovers topics every second and reads from the earliest position.
 fn follow(weir: &Weir, pattern: &str, subscription: &str) -> Option<Script> {
     let (url, pattern) = (weir.service_url(), full(pattern));
     let consumer =
@@ -78,14 +78,13 @@ fn payload(message: &Value) -> String {
 }
 
 #[test]
-fn a_name_is_spelled_everywhere_as_it_was_created() {
-    // B03
+fn topic_names_are_preserved_everywhere() {
     let weir = Home::new().start();
     let consumer = follow(&weir, ".*", "all");
     let mut connection = Connection::open(weir.pulsar);
     let names = ["a:b", "a b", "100%", "a%2Fb", "a+b", "grüße", "𝛼", "a/b"];
     for (n, name) in names.iter().enumerate() {
-        // By REST, or by the first who uses it.
+        // Half of the topics are created through REST; the others are auto-created by a producer.
         if n % 2 == 0 {
             create(&weir, name, None);
         }
@@ -111,7 +110,7 @@ fn a_name_is_spelled_everywhere_as_it_was_created() {
         delete(&weir, name, "");
     }
     assert_eq!(listed(&weir), [""; 0]);
-    // What could not be reached afterwards is not created.
+    // Names that could not be addressed later are rejected.
     for name in ["", "a\u{7}b", ".."] {
         let answer = connection.producer(&full(name), 99, 99);
         assert_eq!(answer.body.int(2), Some(error::INVALID_TOPIC_NAME), "{name:?}: {answer:?}");
@@ -119,8 +118,9 @@ fn a_name_is_spelled_everywhere_as_it_was_created() {
 }
 
 #[test]
-fn a_list_too_long_for_a_frame_is_an_error_and_a_pattern_helps() {
-    // B04: 60,000 names of some 100 bytes. Fifty who ask for all of them wait for each other: two lists fit.
+fn oversized_listing_fails_but_succeeds_with_pattern() {
+    // 60,000 names of about 100 bytes each. The memory budget fits two full lists, so 50 concurrent requests
+    // must queue.
     const MEMORY: u64 = 32 << 20;
     let weir = Home::new().set("listing.memory=32MiB").set("listing.memory-timeout=2m").start();
     for n in 0..60 {
@@ -143,21 +143,20 @@ fn a_list_too_long_for_a_frame_is_an_error_and_a_pattern_helps() {
     thread::scope(|scope| {
         let askers = (0..50).map(|_| scope.spawn(|| check(&mut Connection::open(weir.pulsar), 7)));
         let askers: Vec<_> = askers.collect();
-        // Others go on meanwhile.
+        // Other traffic continues meanwhile.
         let mut connection = Connection::open(weir.pulsar);
         for n in 1..=20 {
             publish(&mut connection, &full("beside"), n, "x");
             consumer.read_kind(kind::MESSAGE);
             let grown = weir.resident().saturating_sub(before);
-            assert!(grown < 6 * MEMORY, "weir has {} MiB more", grown >> 20);
+            assert!(grown < 6 * MEMORY, "weir grew by {} MiB", grown >> 20);
         }
         askers.into_iter().for_each(|asker| asker.join().unwrap());
     });
 }
 
 #[test]
-fn the_whole_base_name_is_matched() {
-    // B05
+fn pattern_matches_whole_base_name() {
     let weir = Home::new().start();
     create(&weir, "tp", Some(3));
     let partitions = ["tp-partition-0", "tp-partition-1", "tp-partition-2"];
@@ -176,7 +175,7 @@ fn the_whole_base_name_is_matched() {
             let expected: Vec<String> = expected.iter().map(|local| full(local)).collect();
             assert_eq!((names, answer.body.int(3)), (expected, Some(1)), "{start}{pattern}");
         }
-        // Each once.
+        // Each message arrives exactly once.
         let Some(consumer) = consumer else { continue };
         let mut received: Vec<String> = consumer.rest().iter().map(payload).collect();
         received.sort();
@@ -185,8 +184,7 @@ fn the_whole_base_name_is_matched() {
 }
 
 #[test]
-fn a_pattern_that_is_not_applied_says_so() {
-    // B06
+fn unsupported_pattern_is_reported_as_not_applied() {
     let weir = Home::new().start();
     let long = "a".repeat(200);
     create(&weir, "few", None);
@@ -199,7 +197,8 @@ fn a_pattern_that_is_not_applied_says_so() {
         connection.send(kind::WATCH_TOPIC_LIST, body);
         connection.read()
     };
-    // All, and who asked has to look for himself; a watch cannot say that.
+    // A listing returns all topics and leaves filtering to the client. A watch has no such flag, so it is
+    // rejected.
     for pattern in [full(&"x".repeat(1000)), full("(?!x).*"), full(r"(f)e\1.*")] {
         let answer = list(&mut connection, 1, Some(&pattern));
         assert_eq!((answer.body.texts(2).len(), answer.body.int(3)), (1001, Some(0)), "{pattern}");
@@ -210,7 +209,7 @@ fn a_pattern_that_is_not_applied_says_so() {
     let invalid = list(&mut connection, 2, Some(&full("(")));
     assert_eq!((invalid.kind, invalid.body.int(1)), (kind::ERROR, Some(2)));
     assert_eq!(watch(&mut connection, &full("(")).body.int(2), Some(error::INVALID_TOPIC_NAME));
-    // Repetitions are evaluated, and none can hold a processor.
+    // Bounded repetitions are evaluated, and nested quantifiers cannot tie up a CPU.
     let few = list(&mut connection, 3, Some(&full("[a-z]{1,8}")));
     assert_eq!((few.body.texts(2), few.body.int(3)), (vec![full("few")], Some(1)));
     assert_eq!(list(&mut connection, 3, Some(&full("f{1,8}.*"))).body.texts(2), [full("few")]);
@@ -221,7 +220,8 @@ fn a_pattern_that_is_not_applied_says_so() {
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
 
-/// Deletes a topic and makes it anew while a consumer of `x.*` follows, whose next payload within some time is `next`.
+/// Deletes and recreates a topic while a consumer of `x.*` is running. `next` returns that consumer's next
+/// payload within a timeout.
 pub(super) fn check_successor(weir: &Weir, mut next: impl FnMut(Duration) -> Option<String>) {
     let mut connection = Connection::open(weir.pulsar);
     publish(&mut connection, &full("x1-partition-1"), 1, "old");
@@ -229,7 +229,7 @@ pub(super) fn check_successor(weir: &Weir, mut next: impl FnMut(Duration) -> Opt
 
     delete(weir, "x1", "/partitions");
     let (mut sent, mut received) = (0, Vec::new());
-    // One that is found after the deletion shows that the client has looked.
+    // Discovering a topic created after the deletion proves that the client has refreshed its list.
     publish(&mut connection, &full("x3"), 2, "x3");
     while !received.contains(&"x3".to_owned()) {
         sent += 1;
@@ -249,21 +249,21 @@ pub(super) fn check_successor(weir: &Weir, mut next: impl FnMut(Duration) -> Opt
     }
     let is_new = |payload: &String| payload.starts_with("new");
     while received.iter().filter(|payload| is_new(payload)).count() < 3 {
-        received.push(next(PATIENCE).expect("the new topic is consumed"));
+        received.push(next(PATIENCE).expect("the recreated topic is consumed"));
     }
     received.extend(std::iter::from_fn(|| next(Duration::from_secs(1))));
     let mut times: BTreeMap<&str, u32> = BTreeMap::new();
     received.iter().for_each(|payload| *times.entry(payload).or_default() += 1);
-    assert!(times.values().all(|times| *times == 1), "each comes once: {times:?}");
-    assert_eq!(times.len(), sent + 4, "and none is lost: {times:?}");
+    assert!(times.values().all(|times| *times == 1), "each message should arrive once: {times:?}");
+    assert_eq!(times.len(), sent + 4, "no message should be lost: {times:?}");
     let beside: Vec<&String> = received.iter().filter(|payload| payload.starts_with("x2")).collect();
     let expected: Vec<String> = (1..=sent).map(|n| format!("x2 {n}")).collect();
-    assert_eq!(beside, expected.iter().collect::<Vec<_>>(), "the other topic never pauses");
+    assert_eq!(beside, expected.iter().collect::<Vec<_>>(), "the other topic should be unaffected");
 }
 
 #[test]
-fn a_deleted_topic_stays_gone_and_its_successor_is_consumed_from_its_beginning() {
-    // B07, with a client that is not on the JVM.
+fn deleted_topic_stays_deleted_and_recreated_one_is_consumed_from_start() {
+    // Uses a client that is not JVM-based.
     let weir = Home::new().start();
     create(&weir, "x1", Some(2));
     create(&weir, "x2", None);
@@ -274,14 +274,14 @@ fn a_deleted_topic_stays_gone_and_its_successor_is_consumed_from_its_beginning()
 }
 
 #[test]
-fn a_client_that_unsubscribes_what_vanishes_keeps_its_cursors_when_a_listing_fails() {
+fn failed_listing_does_not_make_client_unsubscribe() {
     let weir = Home::new().set("listing.max-topics=3").start();
     create(&weir, "x", Some(1));
     let Some(consumer) = follow(&weir, "x.*", "s") else { return };
     let mut connection = Connection::open(weir.pulsar);
     publish(&mut connection, &full("x-partition-0"), 1, "before");
     assert_eq!(payload(&consumer.json()), "before");
-    // More than may be listed: the client looks several times, and gets errors.
+    // Exceed the listing limit, so that several of the client's discoveries fail.
     create(&weir, "more", Some(5));
     let failed = weir.metric("weir_listings_failed_total");
     wait::until("listings to fail", || match weir.metric("weir_listings_failed_total") {
@@ -298,7 +298,7 @@ fn a_client_that_unsubscribes_what_vanishes_keeps_its_cursors_when_a_listing_fai
 }
 
 #[test]
-fn a_non_persistent_topic_reaches_who_is_there() {
+fn non_persistent_topic_delivers_to_connected_consumers() {
     let weir = Home::new().start();
     let (url, topic) = (weir.service_url(), "non-persistent://public/default/now");
     let Some(consumer) = python::start("consume.py", &[&*url, topic, "s"]) else { return };
@@ -307,13 +307,13 @@ fn a_non_persistent_topic_reaches_who_is_there() {
     for n in 0..4 {
         producing.send(&json!({ "payload": n.to_string() }).to_string());
     }
-    assert_eq!(producing.rest().len(), 4, "each is acknowledged to its producer");
+    assert_eq!(producing.rest().len(), 4, "the producer should get a receipt for each message");
     for n in 0..4 {
         assert_eq!(payload(&consumer.json()), n.to_string());
     }
     let stats = weir.get("/admin/v2/non-persistent/public/default/now/stats");
     assert_eq!((&stats["msgInCounter"], &stats["msgDropCounter"]), (&json!(4), &json!(0)), "{stats}");
-    // Each mode has its own.
+    // Each listing mode returns the topics of its domain.
     let topics = |mode: &str| weir.get(&format!("/admin/v2/namespaces/public/default/topics?mode={mode}"));
     create(&weir, "stored", None);
     assert_eq!(topics("PERSISTENT"), json!([full("stored")]));

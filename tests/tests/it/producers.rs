@@ -1,5 +1,4 @@
-//! What stock clients rely on beside a producer that just sends: being alone, being heard once, and that nothing waits
-//! for ever.
+//! Producer features that stock clients rely on: exclusive access, deduplication and message TTL.
 
 use serde_json::json;
 use weir_tests::stock::{Client, Fields, Refused, Session};
@@ -20,13 +19,13 @@ fn send(client: &mut Session, name: &str, payload: &str) -> Result<Option<Fields
 }
 
 #[test]
-fn one_waits_until_it_is_alone_and_another_throws_it_out() {
+fn waiting_producer_gets_exclusive_access_and_is_fenced() {
     let weir = Home::new().start();
     let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
     let produce = |name: &str, access: &str| format!("produce\tas={name}\ttopic={TOPIC}\taccess={access}");
     ask(&mut client, &produce("first", "Exclusive"));
     ask(&mut client, &produce("second", "WaitForExclusive"));
-    wait::until("the second one to wait", || {
+    wait::until("the second producer to wait", || {
         match weir.stats("public/default/t")["waitingPublishers"].clone() {
             waiting if waiting == 1 => Ok(()),
             waiting => Err(waiting),
@@ -37,20 +36,20 @@ fn one_waits_until_it_is_alone_and_another_throws_it_out() {
     assert!(ask(&mut client, "turn\tas=second\twithin=150000").is_some());
     send(&mut client, "second", "a").unwrap();
 
-    let mut other = JAVA.start(&weir.service_url()).expect("it was there before");
+    let mut other = JAVA.start(&weir.service_url()).expect("the client started before");
     ask(&mut other, &produce("third", "ExclusiveWithFencing"));
     send(&mut other, "third", "b").unwrap();
     let refused = send(&mut client, "second", "c").unwrap_err();
-    // It is told so, or, if it has tried to come back by then, tells itself.
+    // The error comes from the broker, or from the client itself if it has already tried to reconnect.
     let is_told =
         |said: &str| ["Topic epoch has already moved", "fenced"].iter().any(|why| said.contains(why));
     assert!(matches!(&refused, Refused::Error(said) if is_told(said)), "{refused:?}");
     assert_eq!(weir.stats("public/default/t")["msgInCounter"], json!(2));
 }
 
-/// Sends these numbers by a producer of one name, some of which may have been sent before.
+/// Sends these sequence numbers with a fixed producer name. Some may have been sent before.
 fn send_numbers(weir: &Weir, how: &str, numbers: std::ops::Range<u64>) {
-    let mut client = JAVA.start(&weir.service_url()).expect("it was there before");
+    let mut client = JAVA.start(&weir.service_url()).expect("the client started before");
     ask(&mut client, &format!("produce\tas=p\ttopic={TOPIC}\tname=one{how}"));
     for n in numbers {
         let payload = format!("{n}-").repeat(if how.contains("chunked") { 40_000 } else { 1 });
@@ -66,26 +65,26 @@ fn check_once(how: &str) {
     send_numbers(&weir, how, 0..5);
     let weir = weir.kill().start();
     send_numbers(&weir, how, 2..8);
-    let mut client = JAVA.start(&weir.service_url()).expect("it was there before");
+    let mut client = JAVA.start(&weir.service_url()).expect("the client started before");
     ask(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
     for n in 0..8 {
-        let message = ask(&mut client, "receive\tas=c\twithin=150000").expect("a message comes");
+        let message = ask(&mut client, "receive\tas=c\twithin=150000").expect("a message arrives");
         assert_eq!(message["payload"].split('-').next(), Some(n.to_string().as_str()));
     }
 }
 
 #[test]
-fn what_is_sent_again_after_a_kill_is_stored_once() {
+fn resent_messages_are_deduplicated_after_kill() {
     check_once("");
 }
 
 #[test]
-fn what_is_sent_again_in_chunks_is_stored_once() {
+fn resent_chunked_messages_are_deduplicated() {
     check_once("\tchunked=yes");
 }
 
 #[test]
-fn messages_that_nobody_takes_expire() {
+fn unconsumed_messages_expire() {
     let weir = Home::new().set("storage.retention-check=100ms").start();
     let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
     ask(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
@@ -94,7 +93,7 @@ fn messages_that_nobody_takes_expire() {
     send(&mut client, "p", "a").unwrap();
     assert_eq!(weir.backlog("public/default/t", "s"), 1);
     let mut admin =
-        weir_tests::stock::admin(&format!("http://{}", weir.admin)).expect("the client is there, too");
+        weir_tests::stock::admin(&format!("http://{}", weir.admin)).expect("the admin client is installed");
     ask(&mut admin, "namespaces.setNamespaceMessageTTL\tpublic/default\t1");
     weir.wait_for_backlog("public/default/t", "s", 0);
     let ttl = ask(&mut admin, "namespaces.getNamespaceMessageTTL\tpublic/default").expect("a result");

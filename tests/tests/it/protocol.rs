@@ -1,5 +1,5 @@
-//! What arrives on the Pulsar port and is not what a good client sends. Each bad connection bears it alone:
-//! beside it a good one goes on.
+//! Malformed and unexpected input on the Pulsar port. It affects only the offending connection, while a
+//! healthy connection keeps working.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/beside";
 
-/// A good connection that publishes and receives beside what a test does.
+/// A well-behaved connection that publishes and receives alongside the test.
 struct Beside {
     connection: Connection,
     sent: u64,
@@ -23,19 +23,19 @@ impl Beside {
         Self { connection, sent: 0 }
     }
 
-    /// One message there and back.
+    /// Publishes one message and checks that it is delivered.
     #[track_caller]
     fn check(&mut self) {
         let sent = entry("beside", self.sent, &[], format!("message {}", self.sent).as_bytes());
         let body = Fields::new().int(1, 1).int(2, self.sent);
         self.connection.write(&frame_with(kind::SEND, body, &sent));
         self.sent += 1;
-        // The receipt and the delivery come in either order.
+        // The receipt and the delivery may arrive in either order.
         let mut kinds = Vec::new();
         while kinds.len() < 2 {
             let received = self.connection.read();
             if received.kind == kind::MESSAGE {
-                assert_eq!(received.entry, sent, "delivered as it was sent, byte for byte");
+                assert_eq!(received.entry, sent, "the entry should be delivered byte for byte");
             }
             kinds.push(received.kind);
         }
@@ -44,19 +44,19 @@ impl Beside {
     }
 }
 
-/// Sends bytes on connections of their own; each has to be closed, and the good one notices nothing.
+/// Sends bytes on a new connection and asserts that it is closed, while the healthy client is unaffected.
 #[track_caller]
 fn check_closed(weir: &Weir, beside: &mut Beside, greeted: bool, bytes: &[u8]) {
     let mut bad = if greeted { Connection::open(weir.pulsar) } else { Connection::raw(weir.pulsar) };
     bad.write(bytes);
     for received in bad.until_closed() {
-        assert_eq!(received.kind, kind::ERROR, "{bytes:02x?} was answered with {received:?}");
+        assert_eq!(received.kind, kind::ERROR, "unexpected response to {bytes:02x?}: {received:?}");
     }
     beside.check();
 }
 
 #[test]
-fn frames_that_are_none_close_only_their_connection() {
+fn invalid_frames_close_only_their_connection() {
     let weir = Home::new().start();
     let mut beside = Beside::new(&weir);
     let random: Vec<u8> = (0..64_u32).map(|i| i.wrapping_mul(2_654_435_761).to_be_bytes()[0]).collect();
@@ -80,26 +80,26 @@ fn frames_that_are_none_close_only_their_connection() {
 }
 
 #[test]
-fn announced_lengths_cost_no_memory() {
+fn announced_frame_size_is_not_preallocated() {
     let weir = Home::new().start();
     let mut beside = Beside::new(&weir);
     let before = weir.resident();
     let mut open = Vec::new();
     for _ in 0..200 {
         let mut connection = Connection::open(weir.pulsar);
-        // As much as a frame may have, and then nothing more: 200 of them announce 1 GB.
+        // Announce the maximum frame size and send nothing more. The 200 connections announce 1 GB in total.
         connection.write(&[0, 0x50, 0, 0, 0, 0, 0, 10]);
         open.push(connection);
     }
     beside.check();
     let grown = weir.resident().saturating_sub(before);
-    assert!(grown < 100 << 20, "200 announcements of 5 MiB took {} MiB", grown >> 20);
+    assert!(grown < 100 << 20, "200 announced frames of 5 MiB used {} MiB", grown >> 20);
     drop(open);
     beside.check();
 }
 
 #[test]
-fn who_never_says_hello_is_sent_away() {
+fn handshake_timeout_closes_connection() {
     let weir = Home::new().set("limits.handshake-timeout=5s").start();
     let mut beside = Beside::new(&weir);
     let started = Instant::now();
@@ -113,7 +113,7 @@ fn who_never_says_hello_is_sent_away() {
 }
 
 #[test]
-fn a_connection_beyond_the_limit_is_told_so() {
+fn connection_over_limit_is_rejected() {
     let weir = Home::new().set("limits.connections=2").start();
     let (_one, _two) = (Connection::open(weir.pulsar), Connection::open(weir.pulsar));
     let mut three = Connection::raw(weir.pulsar);
@@ -123,7 +123,7 @@ fn a_connection_beyond_the_limit_is_told_so() {
 }
 
 #[test]
-fn a_command_before_the_handshake_closes_the_connection() {
+fn command_before_handshake_closes_connection() {
     let weir = Home::new().start();
     let mut beside = Beside::new(&weir);
     let lookup = frame(kind::LOOKUP, Fields::new().bytes(1, TOPIC).int(2, 1));
@@ -132,7 +132,7 @@ fn a_command_before_the_handshake_closes_the_connection() {
 }
 
 #[test]
-fn a_command_without_a_required_field_closes_the_connection() {
+fn missing_required_field_closes_connection() {
     let weir = Home::new().start();
     let mut beside = Beside::new(&weir);
     for (kind, body) in [
@@ -147,7 +147,7 @@ fn a_command_without_a_required_field_closes_the_connection() {
 }
 
 #[test]
-fn an_unknown_command_closes_at_most_its_connection() {
+fn unknown_command_affects_only_its_connection() {
     let weir = Home::new().start();
     let mut beside = Beside::new(&weir);
     for kind in [49, 69, 999] {
@@ -163,7 +163,7 @@ fn an_unknown_command_closes_at_most_its_connection() {
 }
 
 #[test]
-fn malformed_names_are_refused_by_request_and_the_connection_goes_on() {
+fn malformed_names_get_errors_and_connection_stays_open() {
     let weir = Home::new().start();
     let mut beside = Beside::new(&weir);
     let long = "x".repeat(100_000);
@@ -179,7 +179,7 @@ fn malformed_names_are_refused_by_request_and_the_connection_goes_on() {
             (kind::ERROR, Some(request), Some(error::INVALID_TOPIC_NAME)),
             "producer on {shown:?}: {answer:?}"
         );
-        assert!(!answer.body.text(3).is_empty(), "a reason for {shown:?}");
+        assert!(!answer.body.text(3).is_empty(), "the error for {shown:?} should have a message");
         let answer = connection.subscribe(name, "s", 51, request);
         assert_eq!(
             (answer.kind, answer.body.int(1), answer.body.int(2)),
@@ -203,7 +203,7 @@ fn malformed_names_are_refused_by_request_and_the_connection_goes_on() {
 }
 
 #[test]
-fn a_damaged_entry_is_refused_and_not_stored() {
+fn corrupt_entry_is_rejected_and_not_stored() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -220,7 +220,7 @@ fn a_damaged_entry_is_refused_and_not_stored() {
 }
 
 #[test]
-fn requests_in_one_segment_are_answered_in_order() {
+fn pipelined_requests_get_ordered_responses() {
     let weir = Home::new().start();
     let mut segment = connect();
     segment.extend(frame(kind::PARTITIONED_METADATA, Fields::new().bytes(1, TOPIC).int(2, 11)));
@@ -229,8 +229,8 @@ fn requests_in_one_segment_are_answered_in_order() {
     let mut connection = Connection::raw(weir.pulsar);
     connection.write(&segment);
     let mut answers: Vec<_> = (0..4).map(|_| connection.read()).collect();
-    assert_eq!(answers[0].kind, kind::CONNECTED, "before anything else: {answers:?}");
-    // A sign of life waits for nothing, so it may overtake what does.
+    assert_eq!(answers[0].kind, kind::CONNECTED, "CONNECTED should come first: {answers:?}");
+    // PONG is sent immediately, so it may overtake other responses.
     answers.retain(|answer| answer.kind != kind::PONG);
     let kinds: Vec<u64> = answers.iter().map(|answer| answer.kind).collect();
     assert_eq!(kinds, [kind::CONNECTED, kind::PARTITIONED_METADATA_RESPONSE, kind::LOOKUP_RESPONSE]);
@@ -240,7 +240,7 @@ fn requests_in_one_segment_are_answered_in_order() {
 }
 
 #[test]
-fn a_byte_at_a_time_is_understood() {
+fn frame_sent_byte_by_byte_is_decoded() {
     let weir = Home::new().start();
     let mut connection = Connection::raw(weir.pulsar);
     for byte in connect() {
@@ -249,21 +249,21 @@ fn a_byte_at_a_time_is_understood() {
     assert_eq!(connection.read().kind, kind::CONNECTED);
 }
 
-/// Requests about transactions, and the answer to each.
+/// Command types of the transaction requests and their responses.
 const TRANSACTIONS: [(u64, u64); 7] = [(50, 51), (52, 53), (54, 55), (56, 57), (58, 59), (60, 61), (62, 63)];
 
 #[test]
-fn transactions_are_refused_in_the_answers_that_clients_wait_for() {
+fn transaction_requests_get_errors_in_matching_responses() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
-    // None coordinates them: as many as there are partitions of this topic.
+    // The partition count of this topic is the number of transaction coordinators, which is zero.
     let coordinators = "persistent://pulsar/system/transaction_coordinator_assign";
     connection.send(kind::PARTITIONED_METADATA, Fields::new().bytes(1, coordinators).int(2, 1));
     let answer = connection.read_kind(kind::PARTITIONED_METADATA_RESPONSE).body;
     assert_eq!((answer.int(1), answer.int(3), answer.int(4)), (Some(0), Some(0), None));
 
     for (request, answer) in TRANSACTIONS {
-        // The numbers of a transaction, or of its coordinator.
+        // The fields are the IDs of a transaction or of its coordinator.
         connection.send(request, Fields::new().int(1, request).int(2, 7).int(3, 8));
         let refused = connection.read();
         assert_eq!((refused.kind, refused.body.int(1)), (answer, Some(request)));
@@ -271,7 +271,7 @@ fn transactions_are_refused_in_the_answers_that_clients_wait_for() {
         assert_eq!(refused.body.int(code), Some(error::NOT_ALLOWED), "{refused:?}");
         assert_eq!(refused.body.text(text), "transactions are not served");
     }
-    // What belongs to one is refused, and no more than that.
+    // Transactional producers and sends are rejected; ordinary ones still work.
     let producer = Fields::new().bytes(1, TOPIC).int(2, 1).int(3, 1).int(12, 1);
     connection.send(kind::PRODUCER, producer);
     assert_eq!(connection.read().body.int(2), Some(error::NOT_ALLOWED));
@@ -284,7 +284,7 @@ fn transactions_are_refused_in_the_answers_that_clients_wait_for() {
 }
 
 #[test]
-fn a_replicated_subscription_is_refused_and_the_connection_goes_on() {
+fn replicated_subscription_is_rejected_and_connection_stays_open() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     let mut subscribe = |request, replicated| {
@@ -299,14 +299,14 @@ fn a_replicated_subscription_is_refused_and_the_connection_goes_on() {
     );
     assert!(refused.body.text(3).starts_with("geo-replication is not served"), "{refused:?}");
     let stats = weir.call("GET", "/admin/v2/persistent/public/default/beside/stats", b"");
-    assert_eq!(stats.status, 404, "no topic is made for it: {stats}");
+    assert_eq!(stats.status, 404, "the topic should not be auto-created: {stats}");
     // Several stock clients always send the field, as false.
     assert_eq!(subscribe(8, 0).kind, kind::SUCCESS);
 }
 
-/// By it a client tells what was on its way when it asked for everything again.
+/// A client uses the epoch to discard messages that were in flight when it requested redelivery.
 #[test]
-fn messages_carry_the_epoch_of_their_consumer() {
+fn messages_carry_consumer_epoch() {
     const TOPIC: &str = "persistent://public/default/epochs";
     let weir = Home::new().start();
     let mut client = Connection::open(weir.pulsar);

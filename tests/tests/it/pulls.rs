@@ -1,5 +1,5 @@
-//! Pulls that a class filter judges, and what consumers register for it, by hand: with weir's own broker, and with weir in
-//! front of a broker, which is another weir here.
+//! Class-filtered pulls and filter registration over raw connections, both on weir's embedded broker and
+//! through weir as a proxy. The proxied broker is another weir.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,35 +15,35 @@ const REGISTER: i64 = 302;
 const SEND: i64 = 310;
 const SEND_BATCH: i64 = 320;
 
-/// Of a pull: it may wait, and a class filter judges.
+/// `sysFlag` of a pull that may be suspended and uses a class filter.
 const JUDGED: &str = "10";
 
 const MIB: usize = 1 << 20;
 
-/// A broker, and the weir that filters for it.
+/// A broker and the weir instance that filters for it.
 struct Setting {
     broker: Weir,
-    /// `None`: the broker itself.
+    /// The proxy, or `None` if the broker filters by itself.
     gateway: Option<Weir>,
-    /// Where consumers pull.
+    /// Address that consumers pull from.
     door: SocketAddr,
 }
 
 impl Setting {
-    /// A broker that filters for itself.
+    /// Starts a broker that filters by itself.
     fn alone() -> Self {
         let broker = small().start();
         let door = broker.rocketmq.unwrap();
         Self { broker, gateway: None, door }
     }
 
-    /// Another weir in front of the broker.
+    /// Starts a broker with a second weir as its proxy.
     fn fronted() -> Self {
         let broker = small().start();
         send(&broker, &["0"]);
         let name_server = format!("gateway.rocketmq-name-servers=['{}']", broker.rocketmq.unwrap());
         let gateway = small().set(&name_server).start();
-        let door = until("the gateway to have a door to the broker", || {
+        let door = until("the gateway to open a proxy port for the broker", || {
             let route = Remoting::connect(gateway.rocketmq.unwrap()).ask(105, &json!({ "topic": "T" }), b"");
             if route.code != 0 {
                 return Err(format!("{route:?}"));
@@ -55,7 +55,7 @@ impl Setting {
         Self { broker, gateway: Some(gateway), door }
     }
 
-    /// Who filters.
+    /// Returns the instance that runs the filters.
     fn filters(&self) -> &Weir {
         self.gateway.as_ref().unwrap_or(&self.broker)
     }
@@ -65,7 +65,7 @@ fn small() -> Home {
     Home::new().set("plugins.max-artifact-size=8MiB").set("rocketmq.default-queues=1")
 }
 
-/// Sends messages at once, of which each has its body as the properties `n` and `do`.
+/// Sends a batch in which each message has its body as the properties `n` and `do`.
 fn send(broker: &Weir, numbers: &[&str]) {
     let record = |n: &&str| record(n.as_bytes(), &format!("n\u{1}{n}\u{2}do\u{1}{n}\u{2}"));
     let mut fields = sending("T", "a", "0");
@@ -88,28 +88,29 @@ fn register(connection: &mut Remoting, class: &str, body: &[u8]) -> Response {
     connection.ask(REGISTER, &fields, body)
 }
 
-/// Where `next` is the offset up to which nothing is wanted, and a pull from there waits.
+/// Checks that a pull suspended at offset `next`, the end of the queue, is woken only by a matching message.
 #[track_caller]
 fn check_woken_by_what_is_wanted(setting: &Setting, next: i64) {
     let mut consumer = Remoting::connect(setting.door);
     assert_eq!(register(&mut consumer, "demo.Large", b"sql92:n > 99").code, 0);
     let mut waiting = consumer.send(PULL, &pull(next), b"");
     until("the pull to wait at the broker", || match setting.broker.metric("weir_rocketmq_waiting_pulls") {
-        0 => Err("it does not"),
+        0 => Err("no pull is waiting"),
         _ => Ok(()),
     });
     send(&setting.broker, &["1", "2", "3"]);
-    assert!(consumer.is_silent(waiting, Duration::from_millis(300)), "what is not wanted does not end it");
+    assert!(consumer.is_silent(waiting, Duration::from_millis(300)), "filtered-out messages should not wake the pull");
     send(&setting.broker, &["100"]);
     let mut woken = consumer.answer(waiting);
     if woken.code == 20 {
-        // The machine took seconds for that.
+        // On a slow machine, the pull may first return to report its progress.
         waiting = consumer.send(PULL, &pull(woken.number("nextBeginOffset")), b"");
         woken = consumer.answer(waiting);
     }
     assert_eq!((woken.code, woken.number("nextBeginOffset")), (0, next + 4), "{woken:?}");
     assert_eq!(bodies(&woken), ["100"]);
-    // What was passed over is told long before the pull's minute is over: its client then commits it.
+    // Progress past filtered-out messages is reported long before the pull's one-minute timeout, so that the
+    // client can commit it.
     let waiting = consumer.send(PULL, &pull(next + 4), b"");
     send(&setting.broker, &["4"]);
     let ended = consumer.answer(waiting);
@@ -117,18 +118,18 @@ fn check_woken_by_what_is_wanted(setting: &Setting, next: i64) {
 }
 
 #[test]
-fn a_judged_pull_is_woken_by_what_is_wanted() {
+fn filtered_pull_wakes_on_matching_message() {
     let setting = Setting::alone();
     send(&setting.broker, &["0"]);
     check_woken_by_what_is_wanted(&setting, 1);
 }
 
 #[test]
-fn a_judged_pull_of_another_broker_is_woken_by_what_is_wanted() {
+fn proxied_filtered_pull_wakes_on_matching_message() {
     check_woken_by_what_is_wanted(&Setting::fronted(), 1);
 }
 
-/// Pulls with bodies that nobody asked for, as many as would take a quarter of a gigabyte.
+/// Sends pulls with unneeded bodies, 256 MiB in total, and checks that weir does not retain them.
 #[track_caller]
 fn check_little_is_kept(setting: &Setting) {
     const PULLS: u64 = 64;
@@ -144,22 +145,23 @@ fn check_little_is_kept(setting: &Setting) {
         found => Err(found),
     });
     let grown = setting.filters().resident().saturating_sub(before) as usize;
-    assert!(grown < 128 * MIB, "{PULLS} pulls take {} MiB", grown / MIB);
+    assert!(grown < 128 * MIB, "{PULLS} pulls use {} MiB", grown / MIB);
 }
 
 #[test]
-fn pulls_that_wait_take_little() {
+fn suspended_pulls_use_little_memory() {
     let setting = Setting::alone();
     send(&setting.broker, &["0"]);
     check_little_is_kept(&setting);
 }
 
 #[test]
-fn pulls_that_wait_at_another_broker_take_little() {
+fn proxied_suspended_pulls_use_little_memory() {
     check_little_is_kept(&Setting::fronted());
 }
 
-/// What is larger than any message, on a connection that has said something, and on one that has not.
+/// Checks requests above the message size limit, both on a connection that has made a request before and on a
+/// new one.
 #[track_caller]
 fn check_large_requests(setting: &Setting) {
     let mut consumer = Remoting::connect(setting.door);
@@ -185,25 +187,25 @@ fn check_large_requests(setting: &Setting) {
 }
 
 #[test]
-fn a_filter_may_be_larger_than_a_message() {
+fn filter_upload_may_exceed_message_size_limit() {
     let setting = Setting::alone();
     send(&setting.broker, &["0"]);
     check_large_requests(&setting);
 }
 
 #[test]
-fn a_filter_for_another_broker_may_be_larger_than_a_message() {
+fn proxied_filter_upload_may_exceed_message_size_limit() {
     check_large_requests(&Setting::fronted());
 }
 
 #[test]
-fn a_pull_tells_how_far_a_slow_filter_has_come() {
+fn pull_reports_progress_of_slow_filter() {
     let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().drop_file("misbehaving.so", &library);
     weir.wait_in_force("demo.Misbehaving", &library);
     let rejected = record(b"0", "do\u{1}reject\u{2}");
-    // Takes longer than a pull looks at messages, and is rejected.
+    // This message takes longer than a pull's scan time limit and is filtered out.
     let slow = record(b"0", "do\u{1}compare\u{2}ms\u{1}1500\u{2}");
     let mut fields = sending("T", "a", "0");
     fields["m"] = json!("true");
@@ -220,9 +222,9 @@ fn a_pull_tells_how_far_a_slow_filter_has_come() {
     }
 }
 
-/// So many in a row that the filter is left alone, and more than are judged at once.
+/// The run is long enough to open the circuit breaker, and longer than one evaluation batch.
 #[test]
-fn a_run_of_bad_messages_does_not_hold_up_its_queue_for_ever() {
+fn run_of_failing_messages_does_not_block_queue() {
     const CLASS: &str = "demo.Misbehaving";
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     for (setting, mut next) in [(Setting::alone(), 0), (Setting::fronted(), 1)] {
@@ -232,7 +234,7 @@ fn a_run_of_bad_messages_does_not_hold_up_its_queue_for_ever() {
         let binding = json!({ "group": "T@G", "filters": [{ "class": CLASS }] });
         let _ = setting.filters().put("/weir/v1/bindings", &binding).ok();
         let mut consumer = Remoting::connect(setting.door);
-        let first = until("what lies behind them", || {
+        let first = until("the message after the failing ones", || {
             let pulled = consumer.ask(PULL, &pull(next), b"");
             next = pulled.number("nextBeginOffset");
             if pulled.code == 0 { Ok(bodies(&pulled)) } else { Err(format!("{pulled:?}")) }

@@ -1,4 +1,4 @@
-//! The stock command line, `pulsar-admin`: it asks more than the calls that its commands are named after.
+//! The stock `pulsar-admin` CLI, whose commands make more admin calls than their names suggest.
 
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, entry, kind};
@@ -37,11 +37,11 @@ fn run_all(version: &str) {
 }
 
 #[test]
-fn that_of_pulsar_4_works_unchanged() {
+fn pulsar_admin_4_works_unchanged() {
     run_all("4.0.8");
 }
 
 #[test]
-fn that_of_pulsar_5_works_unchanged() {
+fn pulsar_admin_5_works_unchanged() {
     run_all("5.0.1");
 }

@@ -1,5 +1,6 @@
-//! Quarantine over the wire: what breaks a filter too often is set aside and the backlog goes on; it is listed,
-//! shown, released and dropped; and nothing of that is lost, whenever the process ends or the disk is full.
+//! Quarantine, end to end. A message on which a filter fails too often is quarantined, and the backlog
+//! advances. Quarantined messages can be listed, shown, released and dropped, and none is lost on a crash or
+//! a full disk.
 
 use std::collections::BTreeSet;
 use std::process::Output;
@@ -19,11 +20,11 @@ fn home() -> Home {
         .set("broker.withhold-first-pause=20ms")
         .set("broker.withhold-longest-pause=80ms")
         .set("broker.quarantine-after=4")
-        // For a machine that is busy with other things.
+        // A longer deadline allows for a busy machine.
         .set(&format!("extensions.\"{CLASS}\".deadline=10s"))
 }
 
-/// A weir with the filter; `None` without what the tests need.
+/// Starts weir with the filter registered. Returns `None` if a prerequisite is missing.
 fn start(home: Home) -> Option<Weir> {
     let filter = artifacts::read("misbehaving", Form::Component)?;
     python::interpreter()?;
@@ -49,12 +50,12 @@ fn json_of(weir: &Weir, arguments: &[&str]) -> Value {
 fn subscribe(weir: &Weir, topic: &str, subscription: &str, more: &[&str]) -> Script {
     let url = weir.service_url();
     let consumer = python::start("consume.py", &[&[url.as_str(), topic, subscription], more].concat());
-    let consumer = consumer.expect("was asked for before");
+    let consumer = consumer.expect("the interpreter was checked at startup");
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     consumer
 }
 
-/// Publishes messages that tell the filter what to do, in batches; gives their ids as `weir` writes them.
+/// Publishes, in batches, messages that instruct the filter. Returns their IDs in the CLI's format.
 fn publish(weir: &Weir, topic: &str, batch: usize, acts: &[&str]) -> Vec<String> {
     let url = weir.service_url();
     let mut producer = python::start("produce.py", &[&url, topic, "--batch", &batch.to_string()]).unwrap();
@@ -77,7 +78,7 @@ fn publish(weir: &Weir, topic: &str, batch: usize, acts: &[&str]) -> Vec<String>
 
 #[track_caller]
 fn until_set_aside(weir: &Weir, subscription: &str, n: u64) -> Value {
-    wait::until("messages to be set aside", || {
+    wait::until("messages to be quarantined", || {
         let stats = weir.stats(SHORT)["subscriptions"][subscription].clone();
         if stats["quarantinedMsgNow"] == n && stats["msgBacklog"] == 0 { Ok(stats) } else { Err(stats) }
     })
@@ -92,7 +93,7 @@ fn payloads(received: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn three_among_a_thousand_are_set_aside_shown_released_and_dropped() {
+fn poison_messages_are_quarantined_shown_released_and_dropped() {
     const POISON: [usize; 3] = [10, 500, 999];
     let Some(weir) = start(home()) else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
@@ -103,26 +104,26 @@ fn three_among_a_thousand_are_set_aside_shown_released_and_dropped() {
     let numbers = |wanted: &dyn Fn(&usize) -> bool| -> Vec<String> {
         (0..1000).filter(|n| wanted(n)).map(|n| format!("m{n}")).collect()
     };
-    assert_eq!(payloads(&other.rest()), numbers(&|_| true), "another subscription is not touched");
+    assert_eq!(payloads(&other.rest()), numbers(&|_| true), "the other subscription should be unaffected");
     let stats = until_set_aside(&weir, "s", 3);
     assert_eq!(stats["filterBrokeWithheldMsgCount"], 3, "{stats}");
-    assert!(stats["filterWithheldAttemptCount"].as_u64() >= Some(12), "four tries each: {stats}");
-    assert_eq!(payloads(&consumer.rest()), numbers(&|n| !POISON.contains(n)), "the others, in order");
+    assert!(stats["filterWithheldAttemptCount"].as_u64() >= Some(12), "expected four attempts each: {stats}");
+    assert_eq!(payloads(&consumer.rest()), numbers(&|n| !POISON.contains(n)), "the other messages should arrive in order");
     assert_eq!(weir.metric("weir_quarantined_messages"), 3);
     let log = weir.log().join("\n");
     let named = log.lines().filter(|line| line.contains("a message is set aside in quarantine")).count();
     assert_eq!(named, 3, "{log}");
     let broke = log.lines().filter(|line| line.contains("a message broke a filter")).count();
-    assert_eq!(broke, 3, "each is told once, however often it is tried: {log}");
+    assert_eq!(broke, 3, "each failure should be logged once, regardless of retries: {log}");
     assert!(log.contains("kind=\"error\"") && log.contains("told to return an error"), "{log}");
 
-    // Also for those who come after a kill.
+    // The quarantine survives a kill.
     let weir = weir.kill().start();
     let listed = json_of(&weir, &["quarantine", "list", TOPIC, "-s", "s"]);
     assert_eq!(ids(&listed), POISON.map(|n| sent[n].clone()));
     let one = &listed[0];
     assert_eq!((&one["times"], &one["kind"], &one["class"]), (&json!(4), &json!("error"), &json!(CLASS)));
-    assert_eq!(one["sha256"], weir.extension(CLASS).unwrap()["sha256"], "which version it was");
+    assert_eq!(one["sha256"], weir.extension(CLASS).unwrap()["sha256"], "the entry should name the filter version");
     let table = run(&weir, &["quarantine", "list", "poison"], 0);
     assert!(table.contains(&sent[500]) && table.contains("told to return an error"), "{table}");
     assert_eq!(json_of(&weir, &["quarantine", "list", TOPIC, "-s", "other"]), json!([]));
@@ -141,7 +142,7 @@ fn three_among_a_thousand_are_set_aside_shown_released_and_dropped() {
         assert!(shown.contains(part), "{part} is not in {shown}");
     }
 
-    // Judged by what is in force: once the filter is mended, or its policy.
+    // A released message is evaluated with the current binding, so fix the filter or its policy first.
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
     let said = run(&weir, &["quarantine", "release", "poison", &sent[500], "-s", "s"], 0);
     assert_eq!(said, "1 message of subscription s released\n");
@@ -154,11 +155,11 @@ fn three_among_a_thousand_are_set_aside_shown_released_and_dropped() {
     assert_eq!(dropped, json!({ "messages": 2 }));
     let weir = weir.kill().start();
     assert_eq!(json_of(&weir, &["quarantine", "list", TOPIC]), json!([]));
-    assert_eq!(weir.backlog(SHORT, "s"), 0, "they are done for good");
+    assert_eq!(weir.backlog(SHORT, "s"), 0, "dropped messages should stay acknowledged");
 }
 
 #[test]
-fn what_is_asked_wrongly_is_told_and_changes_nothing() {
+fn invalid_requests_are_rejected_without_changes() {
     let Some(weir) = start(home()) else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
@@ -209,21 +210,21 @@ fn what_is_asked_wrongly_is_told_and_changes_nothing() {
         assert!(answer.status == 400 && answer.reason().contains(said), "{query}: {answer}");
     }
     assert_eq!(ids(&json_of(&weir, &["quarantine", "list", "poison"])), [sent[1].clone()]);
-    // An entry without a number in its batch: all of it that are there.
-    let said = run(&weir, &["quarantine", "drop", "poison", entry, "-s", "s"], 0);
-    assert_eq!(said, "1 message of subscription s dropped\n");
+    // An ID without a batch index refers to all quarantined messages of that entry.
+    let printed = run(&weir, &["quarantine", "drop", "poison", entry, "-s", "s"], 0);
+    assert_eq!(printed, "1 message of subscription s dropped\n");
     drop(consumer);
 }
 
 #[test]
-fn a_partitioned_topic_is_one_quarantine_in_pages() {
+fn partitioned_topic_quarantine_is_listed_in_pages() {
     let Some(weir) = start(home()) else { return };
     run(&weir, &["topic", "create", "poison", "--partitions", "3"], 0);
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     let acts: Vec<&str> = (0..32).map(|n| if n % 4 == 0 { "accept" } else { "error" }).collect();
     publish(&weir, TOPIC, 1, &acts);
-    let all = wait::until("all to be set aside", || {
+    let all = wait::until("all failing messages to be quarantined", || {
         let listed = json_of(&weir, &["quarantine", "list", "poison", "-s", "s"]);
         if listed.as_array().unwrap().len() == 24 { Ok(listed) } else { Err(listed) }
     });
@@ -243,7 +244,7 @@ fn a_partitioned_topic_is_one_quarantine_in_pages() {
     assert!(String::from_utf8_lossy(&some.stderr).contains("there may be more than these 4"), "{some:?}");
     let partitions: BTreeSet<&str> = paged.iter().map(|id| id.rsplit(':').next().unwrap()).collect();
     assert_eq!(partitions.len(), 3, "{paged:?}");
-    // Named by the partition, or by the whole.
+    // A message can be addressed through its partition or through the partitioned topic.
     let shown = json_of(&weir, &["quarantine", "show", "poison", &paged[0], "-s", "s"]);
     assert_eq!(shown["topic"], format!("{TOPIC}-partition-0"));
     run(&weir, &["quarantine", "drop", "poison-partition-0", &paged[0], "-s", "s"], 0);
@@ -256,8 +257,8 @@ fn a_partitioned_topic_is_one_quarantine_in_pages() {
 }
 
 #[test]
-fn a_kill_at_any_moment_loses_and_doubles_nothing() {
-    /// How many are, in each round, when it is killed.
+fn kill_at_any_time_neither_loses_nor_duplicates() {
+    /// Number of quarantined messages to wait for before the kill in each round.
     const SET_ASIDE: [u64; 6] = [0, 1, 3, 5, 2, 6];
     const EACH: usize = 12;
     let Some(mut weir) = start(home()) else { return };
@@ -271,13 +272,14 @@ fn a_kill_at_any_moment_loses_and_doubles_nothing() {
         let batch = if round % 2 == 0 { 1 } else { 4 };
         let sent = publish(&weir, TOPIC, batch, &acts);
         poison.extend(sent.into_iter().step_by(2));
-        // Somewhere on the way: none, some or all of them are set aside, or on their way out again.
-        wait::until("some to be set aside", || {
+        // Kill at varying stages: with none, some or all of the messages quarantined, or during their
+        // release.
+        wait::until("enough messages to be quarantined", || {
             let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
             if stats["filterQuarantinedMsgCount"].as_u64() >= Some(enough) { Ok(()) } else { Err(stats) }
         });
         if round % 3 == 2 {
-            // Killed while it is asked to: whether it is done, nobody knows.
+            // Kill weir during a release request, which may or may not take effect.
             let asked = weir.start_command(&["quarantine", "release", "poison", "-s", "s", "--all"]);
             released += 1;
             let home = weir.kill();
@@ -292,14 +294,14 @@ fn a_kill_at_any_moment_loses_and_doubles_nothing() {
     let consumer = subscribe(&weir, TOPIC, "s", &["--batch-index-ack"]);
     until_set_aside(&weir, "s", poison.len() as u64);
     let listed = ids(&json_of(&weir, &["quarantine", "list", "poison", "-s", "s"]));
-    assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), poison, "each of them");
-    assert_eq!(listed.len(), poison.len(), "once");
+    assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), poison, "every poison message should be quarantined");
+    assert_eq!(listed.len(), poison.len(), "no message should be listed twice");
     acknowledged.extend(payloads(&consumer.rest()));
     let good: BTreeSet<String> = acknowledged.into_iter().collect();
     let expected: BTreeSet<String> = (0..EACH).filter(|n| n % 2 == 1).map(|n| format!("m{n}")).collect();
     assert_eq!(good, expected);
 
-    // And back: released, and killed as soon as that is said.
+    // Release them all, and kill weir as soon as it confirms.
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
     let said = json_of(&weir, &["quarantine", "release", "poison", "-s", "s", "--all"]);
     assert_eq!(said["messages"], poison.len());
@@ -308,12 +310,12 @@ fn a_kill_at_any_moment_loses_and_doubles_nothing() {
     let came: Vec<Value> = consumer.rest();
     assert!(came.iter().all(|message| message["properties"]["do"] == "error"), "{came:?}");
     let places: BTreeSet<String> = came.iter().map(|message| message["id"].to_string()).collect();
-    assert_eq!(places.len(), poison.len(), "each once: {came:?}");
+    assert_eq!(places.len(), poison.len(), "each message should arrive once: {came:?}");
     until_set_aside(&weir, "s", 0);
 }
 
 #[test]
-fn a_full_disk_changes_nothing_and_loses_nothing() {
+fn full_disk_changes_and_loses_nothing() {
     let home = home().set("broker.withhold-first-pause=700ms").set("broker.withhold-longest-pause=700ms");
     let Some(weir) = start(home) else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
@@ -322,13 +324,13 @@ fn a_full_disk_changes_nothing_and_loses_nothing() {
     until_set_aside(&weir, "s", 1);
     sent.extend(publish(&weir, TOPIC, 1, &["accept", "panic"]));
     weir.fill_disk();
-    let stats = wait::until("the other one to be due", || {
+    let stats = wait::until("the second message to be quarantined", || {
         let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
         if stats["quarantinedMsgNow"] == 2 { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(stats["withheldMsgNow"], 0, "{stats}");
-    let answer = wait::until("weir to say that it can store nothing", || {
-        // Whoever wants something written.
+    let answer = wait::until("weir to report that storage is paused", || {
+        // Trigger a write so that weir notices the full disk.
         let _refused = weir.call("PUT", "/admin/v2/persistent/public/default/made", b"{}");
         match weir.call("GET", "/weir/v1/ready", b"") {
             answer if answer.status == 503 => Ok(answer),
@@ -344,11 +346,11 @@ fn a_full_disk_changes_nothing_and_loses_nothing() {
     assert_eq!(
         ids(&json_of(&weir, &["quarantine", "list", "poison"])),
         poison,
-        "both are there all the same"
+        "both messages should still be listed"
     );
     drop(consumer);
 
-    // Nothing of the second one is on the disk: it is tried again, and comes to the same.
+    // The second message's quarantine was not persisted, so it is retried and quarantined again.
     let weir = weir.kill().start();
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     until_set_aside(&weir, "s", 2);
@@ -358,12 +360,12 @@ fn a_full_disk_changes_nothing_and_loses_nothing() {
 }
 
 #[test]
-fn a_full_quarantine_pauses_at_the_cursor_until_there_is_room() {
+fn full_quarantine_pauses_delivery_until_space_is_freed() {
     let Some(weir) = start(home().set("broker.max-quarantined=2")) else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     publish(&weir, TOPIC, 1, &["error", "panic", "grow", "accept"]);
-    wait::until("it to be full", || {
+    wait::until("the quarantine to fill up", || {
         let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
         if stats["quarantinedMsgNow"] == 2 && stats["withheldMsgNow"] == 1 { Ok(()) } else { Err(stats) }
     });

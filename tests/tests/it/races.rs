@@ -1,4 +1,4 @@
-//! Many at once: one key that everybody changes, one artifact that everybody uses.
+//! Concurrency: many clients changing one class, and many topics using one artifact.
 
 use std::collections::BTreeSet;
 use std::sync::Barrier;
@@ -13,7 +13,7 @@ use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.Swap";
 
-/// Publishes the numbers 0 and 1 and gives the one that arrives.
+/// Publishes the numbers 0 and 1 and returns the one that is delivered.
 fn which_passes(weir: &Weir, topic: &str) -> String {
     let topic = format!("persistent://public/default/{topic}");
     weir.bind(&topic, "s", CLASS, &json!({}), "withhold");
@@ -31,7 +31,7 @@ fn which_passes(weir: &Weir, topic: &str) -> String {
 }
 
 #[test]
-fn sixty_four_connections_that_change_one_key_leave_one_winner() {
+fn concurrent_changes_to_one_class_leave_one_winner() {
     const CONNECTIONS: usize = 64;
     const ROUNDS: usize = 4;
     let (Some(even), Some(odd)) =
@@ -51,10 +51,11 @@ fn sixty_four_connections_that_change_one_key_leave_one_winner() {
                 1 => ("PUT", path.clone(), &odd[..]),
                 _ => ("DELETE", format!("{path}?force=true"), &[][..]),
             };
-            // Bytes that are in force already are left to be configured, and may be gone by then.
+            // Uploading the active artifact with a configuration only configures it, and the class may be
+            // removed in between.
             let headers = [("X-Weir-Config", "{}")];
             let headers = if round % 2 == 0 { &headers[..] } else { &[] };
-            let answer = weir.try_call(method, &path, headers, body).expect("it is answered");
+            let answer = weir.try_call(method, &path, headers, body).expect("the server responds");
             match (method, answer.status) {
                 ("PUT", 200 | 201) | ("DELETE", 204 | 404) => {}
                 _ => panic!("{method}: {answer}"),
@@ -69,25 +70,26 @@ fn sixty_four_connections_that_change_one_key_leave_one_winner() {
         connections.into_iter().flat_map(|connection| connection.join().unwrap()).collect()
     });
     for seen in [("PUT", 200), ("PUT", 201), ("DELETE", 204)] {
-        assert!(statuses.contains(&seen), "there was no {seen:?} in {statuses:?}");
+        assert!(statuses.contains(&seen), "{seen:?} is missing from {statuses:?}");
     }
 
-    // Whoever was last: there is one, the listing names it, it is what judges, and a restart keeps it.
+    // Whichever request came last, the class is listed at most once, the listed version is the one that runs,
+    // and it survives a restart.
     let winner = weir.in_force(CLASS);
     let all = weir.get("/weir/v1/extensions");
     let ours = all.as_array().unwrap().iter().filter(|one| one["class"] == CLASS).count();
     assert_eq!(ours, usize::from(winner.is_some()), "{all}");
     let (home, _) = weir.stop();
     let weir = home.start();
-    assert_eq!(weir.in_force(CLASS), winner, "as before the restart");
+    assert_eq!(weir.in_force(CLASS), winner, "the active version should survive the restart");
     let winner = winner.unwrap_or_else(|| {
         let _ = weir.register(CLASS, &odd).ok();
         artifacts::crc32(&odd)
     });
     let expected = if winner == artifacts::crc32(&even) { "0" } else { "1" };
-    assert_eq!(which_passes(&weir, "race"), expected, "{winner} is listed");
+    assert_eq!(which_passes(&weir, "race"), expected, "the listed version {winner} should be the one that runs");
 
-    // And the loser can be had at once.
+    // The other version can be activated immediately.
     let other = if expected == "0" { &odd } else { &even };
     let _ = weir.register(CLASS, other).ok();
     assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(other)));
@@ -95,13 +97,13 @@ fn sixty_four_connections_that_change_one_key_leave_one_winner() {
 }
 
 #[test]
-fn one_artifact_on_a_thousand_topics_is_compiled_once_and_held_once_a_thread() {
+fn shared_artifact_is_compiled_once_and_instantiated_per_thread() {
     const TOPICS: u64 = 1000;
     const THREADS: u64 = 2;
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let weir = Home::new().set(&format!("limits.judging-threads={THREADS}")).start();
     let registered = weir.register(CLASS, &odd).ok().json();
-    // One each, so that receipts and messages do not come between each other.
+    // Separate connections keep receipts and messages from interleaving.
     let mut producer = Connection::open(weir.pulsar);
     let mut connection = Connection::open(weir.pulsar);
     for id in 0..TOPICS {
@@ -118,14 +120,14 @@ fn one_artifact_on_a_thousand_topics_is_compiled_once_and_held_once_a_thread() {
     let version = weir.extension(CLASS).unwrap()["version"].as_str().unwrap().to_owned();
     let alive = format!("weir_extension_instances{{class=\"{CLASS}\",version=\"{version}\"}}");
     assert!((1..=THREADS).contains(&weir.metric(&alive)), "{metrics}");
-    // By Winch, and by Cranelift behind it.
+    // One compilation by Winch, and one by Cranelift in the background.
     assert!((1..=2).contains(&weir.metric("weir_extension_compilations_total")), "{metrics}");
     let counts = weir.extension(CLASS).unwrap()["counts"].clone();
     assert_eq!(counts["accepted"], TOPICS, "{counts}");
     assert_eq!(weir.in_force(CLASS).as_deref(), registered["crc32"].as_str());
 }
 
-/// Publishes numbers, five thousand a second at most, until `enough`; how many.
+/// Publishes at most 5,000 numbered messages per second until `stop` is set. Returns how many were sent.
 fn publish_numbers(producer: &mut Connection, enough: &AtomicBool) -> u64 {
     const AT_ONCE: u64 = 50;
     const PAUSE: Duration = Duration::from_millis(10);
@@ -145,26 +147,26 @@ fn publish_numbers(producer: &mut Connection, enough: &AtomicBool) -> u64 {
     next
 }
 
-/// Takes and acknowledges what arrives until the connection is shut; the numbers.
+/// Receives and acknowledges messages until the connection is shut down, and returns their numbers.
 fn take_numbers(consumer: &mut Connection) -> Vec<u64> {
     let mut numbers = Vec::new();
-    while let Some(received) = consumer.receive().expect("it goes on until it is shut") {
+    while let Some(received) = consumer.receive().expect("the connection works until it is shut down") {
         if received.kind != kind::MESSAGE {
             continue;
         }
         let text = String::from_utf8_lossy(&received.entry).into_owned();
         numbers.push(text.rsplit('#').next().and_then(|number| number.parse().ok()).unwrap());
-        let id = received.body.message(2).expect("a message has a position");
+        let id = received.body.message(2).expect("the message has an ID");
         let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
         consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
     }
     numbers
 }
 
-/// One version lets the even numbers through and the other one the odd ones: what both, or neither, had judged would
-/// be missing in the sums.
+/// One version passes even numbers and the other odd ones. A message that both or neither evaluated would
+/// make the counts inconsistent.
 #[test]
-fn each_message_is_judged_once_while_versions_take_turns() {
+fn each_message_is_evaluated_once_during_swaps() {
     const SWAPS: usize = 10;
     const TOPIC: &str = "persistent://public/default/turns";
     let (Some(even), Some(odd)) =
@@ -192,7 +194,7 @@ fn each_message_is_judged_once_while_versions_take_turns() {
         }
         for artifact in [&odd, &even].into_iter().cycle().take(SWAPS) {
             let _ = weir.register(CLASS, artifact).ok();
-            // Some of the traffic is to meet each of them.
+            // Give each version some traffic.
             thread::park_timeout(Duration::from_millis(50));
         }
         enough.store(true, Ordering::Relaxed);
@@ -203,7 +205,7 @@ fn each_message_is_judged_once_while_versions_take_turns() {
     });
     assert!(numbers.is_sorted() && numbers.iter().collect::<BTreeSet<_>>().len() == numbers.len());
     let kinds = [0, 1].map(|rest| numbers.iter().filter(|number| *number % 2 == rest).count());
-    assert!(kinds.iter().all(|some| *some > 0), "both have judged: {kinds:?}");
+    assert!(kinds.iter().all(|some| *some > 0), "both versions should have passed messages: {kinds:?}");
     let stats = weir.stats("public/default/turns")["subscriptions"]["s"].clone();
     let counted =
         ["filterAcceptedMsgCount", "filterRejectedMsgCount"].map(|name| stats[name].as_u64().unwrap());

@@ -1,4 +1,4 @@
-//! Readers and seeking, with the stock client: wherever it is set, it goes on right there, each time.
+//! Readers and seeks with the stock client. Reading must resume exactly at the requested position every time.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, Message, entry, kind};
@@ -7,20 +7,20 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/read";
 
-/// A script that reads on, and where what it had published lies.
+/// A reader driver and the IDs of the messages that it published.
 struct Reading {
     script: Script,
     ids: Vec<Value>,
 }
 
 impl Reading {
-    /// Publishes `m0` to `m19`, in batches of that size.
+    /// Publishes `m0` to `m19` in batches of the given size.
     fn new(weir: &Weir, batch: usize) -> Option<Self> {
         let script = python::start("read.py", &[&weir.service_url(), TOPIC])?;
         let mut reading = Self { script, ids: Vec::new() };
         let texts: Vec<String> = (0..20).map(|n| format!("m{n}")).collect();
         let said = reading.tell(&json!({ "publish": texts, "batch": batch }));
-        reading.ids = said["published"].as_array().expect("what was published").clone();
+        reading.ids = said["published"].as_array().expect("the reply lists the message IDs").clone();
         Some(reading)
     }
 
@@ -43,7 +43,7 @@ impl Reading {
         self.tell(&json!({ "available": null }))["available"] == true
     }
 
-    /// When the messages were published, in milliseconds since 1970; as many as there are batches differ.
+    /// Returns the publish time of each message in Unix milliseconds. Each batch has a distinct time.
     #[track_caller]
     fn times(&mut self) -> Vec<u64> {
         let _ = self.tell(&json!({ "open": "earliest" }));
@@ -53,31 +53,31 @@ impl Reading {
     }
 }
 
-/// The `n` messages from that one on, as published.
+/// Returns the payloads of `n` messages, starting at `first`.
 fn from(first: usize, n: usize) -> Vec<String> {
     (first..first + n).map(|n| format!("m{n}")).collect()
 }
 
-/// Who seeks.
+/// Parameters of a seek test.
 #[derive(Clone, Copy)]
 struct Seeks {
-    /// Only a reader can be asked whether there is more.
+    /// Whether the client is a reader. Only readers can check for available messages.
     reader: bool,
     inclusive: bool,
-    /// Messages of a batch.
+    /// Messages per batch.
     batch: usize,
-    /// Whether others publish meanwhile.
+    /// Whether other messages are published during the test.
     traffic: bool,
 }
 
-/// Fifty seeks of five kinds, each of which has to come out right.
+/// Performs and verifies 50 seeks of five kinds.
 #[track_caller]
 fn check_fifty_seeks(reading: &mut Reading, times: &[u64], seeks: Seeks) {
     let Seeks { reader, inclusive, batch, traffic } = seeks;
     for round in 0..10 {
         let at = 3 + round;
         let after = if inclusive { at } else { at + 1 };
-        // A batch has one time.
+        // All messages of a batch share one publish time.
         let begun = at / batch * batch;
         for (to, first) in [
             (reading.ids[at].clone(), after),
@@ -94,7 +94,7 @@ fn check_fifty_seeks(reading: &mut Reading, times: &[u64], seeks: Seeks) {
             let read: Vec<u64> = reading.read(3).iter().map(|text| text.parse().expect("traffic")).collect();
             assert_eq!(read, [read[0], read[0] + 1, read[0] + 2], "round {round}: after a seek to the end");
         } else if !inclusive {
-            // An inclusive reader's client sets it back to the last message when it is asked.
+            // For an inclusive reader, the client seeks back to the last message when it checks availability.
             assert!(!reading.available(), "round {round}: after a seek to the end");
         }
     }
@@ -114,17 +114,17 @@ fn check_reader(batch: usize, inclusive: bool) {
         let _ = reading.tell(&json!({ "close": null }));
     }
     let _ = reading.tell(&json!({ "traffic": false }));
-    // What was kept over the seeks is gone with the readers.
+    // The subscriptions that were retained across seeks are deleted with the readers.
     assert_eq!(weir.stats("public/default/read")["subscriptions"], json!({}));
 }
 
 #[test]
-fn a_reader_goes_on_where_it_was_set_fifty_times_of_fifty() {
+fn reader_resumes_at_seek_position() {
     check_reader(1, false);
 }
 
 #[test]
-fn an_inclusive_reader_of_batches_goes_on_where_it_was_set() {
+fn inclusive_batch_reader_resumes_at_seek_position() {
     check_reader(5, true);
 }
 
@@ -133,7 +133,7 @@ fn check_consumer(shared: bool) {
     let weir = Home::new().start();
     let Some(mut reading) = Reading::new(&weir, 1) else { return };
     let times = reading.times();
-    // More than the client takes at a time is on its way whenever it seeks.
+    // Background traffic ensures that messages are in flight at every seek.
     let _ = reading.tell(&json!({ "traffic": true }));
     let _ = reading.tell(&json!({ "subscribe": "s", "shared": shared }));
     let seeks = Seeks { reader: false, inclusive: false, batch: 1, traffic: true };
@@ -142,17 +142,17 @@ fn check_consumer(shared: bool) {
 }
 
 #[test]
-fn a_consumer_goes_on_where_it_was_set_while_messages_are_on_their_way() {
+fn consumer_seeks_with_messages_in_flight() {
     check_consumer(false);
 }
 
 #[test]
-fn a_shared_consumer_goes_on_where_it_was_set_while_messages_are_on_their_way() {
+fn shared_consumer_seeks_with_messages_in_flight() {
     check_consumer(true);
 }
 
 #[test]
-fn a_reader_begins_at_its_message_or_behind_it() {
+fn reader_starts_at_or_after_start_message() {
     for batch in [1, 5] {
         let weir = Home::new().start();
         let Some(mut reading) = Reading::new(&weir, batch) else { return };
@@ -174,9 +174,10 @@ fn a_reader_begins_at_its_message_or_behind_it() {
     }
 }
 
-/// It lies before others that a filter rejects, and all of them before the reader.
+/// The last accepted message is followed by filtered-out ones, and all were published before the reader
+/// opened.
 #[test]
-fn a_reader_begins_with_the_last_message_that_is_let_through() {
+fn inclusive_latest_reader_starts_at_last_accepted_message() {
     let weir = Home::new().start();
     let Some(mut reading) = Reading::new(&weir, 5) else { return };
     let config = json!({ "expression": "pass = 'yes'" }).to_string();
@@ -202,7 +203,7 @@ fn a_reader_begins_with_the_last_message_that_is_let_through() {
 }
 
 #[test]
-fn an_empty_topic_has_no_last_message() {
+fn empty_topic_has_no_last_message() {
     let weir = Home::new().start();
     let Some(script) = python::start("read.py", &[&weir.service_url(), TOPIC]) else { return };
     let mut reading = Reading { script, ids: Vec::new() };
@@ -217,9 +218,9 @@ fn an_empty_topic_has_no_last_message() {
     assert_eq!(reading.tell(&json!({ "last": null }))["last"], published["published"][1]);
 }
 
-/// It names the entry before that batch, and there is none.
+/// The client acknowledges the entry before the first batch, which does not exist.
 #[test]
-fn a_cumulative_acknowledgement_within_the_first_batch_loses_nothing() {
+fn cumulative_ack_within_first_batch_loses_nothing() {
     let weir = Home::new().start();
     let Some(_published) = Reading::new(&weir, 10) else { return };
     let url = weir.service_url();
@@ -234,9 +235,9 @@ fn a_cumulative_acknowledgement_within_the_first_batch_loses_nothing() {
     assert_eq!(consume(&["--count", "10"]), from(10, 10));
 }
 
-/// No topic is ever compacted, and Pulsar serves one that never was the same way.
+/// weir never compacts topics, and Pulsar serves an uncompacted topic the same way.
 #[test]
-fn who_wants_what_compaction_leaves_gets_all() {
+fn read_compacted_returns_all_messages() {
     let weir = Home::new().start();
     let Some(mut reading) = Reading::new(&weir, 1) else { return };
     let _ = reading.tell(&json!({ "open": "earliest", "compacted": true }));
@@ -247,14 +248,14 @@ fn who_wants_what_compaction_leaves_gets_all() {
     assert_eq!(table["table"], json!({ "a": "new", "b": "other" }));
 }
 
-/// SUBSCRIBE of a reader.
+/// Builds the SUBSCRIBE command of a reader.
 fn reader(consumer: u64, request: u64) -> Fields {
     let body = Fields::new().bytes(1, TOPIC).bytes(2, "reader").int(3, 0).int(4, consumer);
     body.int(5, request).int(8, 0)
 }
 
 #[test]
-fn the_end_of_the_consumer_is_told_before_the_end_of_the_seek() {
+fn close_consumer_precedes_seek_response() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -274,7 +275,7 @@ fn the_end_of_the_consumer_is_told_before_the_end_of_the_seek() {
             }
         }
         assert_eq!(ends, [kind::CLOSE_CONSUMER, kind::SUCCESS]);
-        // It says "from the latest on", as a stock reader does after a seek to a time.
+        // Subscribe from the latest position, as a stock reader does after a seek by time.
         connection.send(kind::SUBSCRIBE, reader(2, round));
         assert_eq!(connection.read().kind, kind::SUCCESS);
         connection.send(kind::GET_LAST_MESSAGE_ID, Fields::new().int(1, 2).int(2, round));
@@ -284,8 +285,8 @@ fn the_end_of_the_consumer_is_told_before_the_end_of_the_seek() {
         assert_eq!(
             (last.1, mark_delete.1),
             (Some(299), Some(u64::MAX)),
-            "before the first entry: {answer:?}"
+            "the cursor should be before the first entry: {answer:?}"
         );
-        assert_eq!(last.0, mark_delete.0, "of its ledger");
+        assert_eq!(last.0, mark_delete.0, "the cursor should be in the same ledger");
     }
 }

@@ -1,5 +1,5 @@
-//! The README's five minutes, step by step as they stand there: files are written, commands run in one
-//! shell, and what a `text` block shows must be what the commands before it printed.
+//! Runs the README's five-minute tutorial verbatim. It writes the files, runs the commands in one shell, and
+//! compares each `text` block with the output of the preceding commands.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use weir_tests::{python, target, workspace};
 
 const SECTION: &str = "## A filter in five minutes";
 
-/// A fenced block: its language, the file that it is, and its text.
+/// A fenced code block with its language, optional file name, and text.
 struct Block<'a> {
     language: &'a str,
     title: Option<&'a str>,
@@ -29,7 +29,8 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
     blocks
 }
 
-/// One script of all `sh` blocks; what each prints comes between two marks.
+/// Joins all `sh` blocks into one script that prints a separator after each block. Also returns the expected
+/// output of each block.
 fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
     let (mut script, mut expected) = (String::from("set -euo pipefail\n"), vec![String::new()]);
     for block in blocks {
@@ -47,15 +48,15 @@ fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
 }
 
 #[test]
-fn five_minutes_are_as_the_readme_says() {
+fn readme_tutorial_works_as_written() {
     let Some(python) = python::interpreter() else { return };
     let readme = fs::read_to_string(workspace().join("README.md")).unwrap();
     let section = readme.split(SECTION).nth(1).expect("the README has the section");
-    let section = section.split("\n## ").next().expect("a section ends");
+    let section = section.split("\n## ").next().expect("split yields at least one part");
     let blocks = blocks(section);
 
     let weir = Home::new().start();
-    // What lies beside the checkout for a reader lies elsewhere for a test.
+    // Map the README's paths into the checkout to the test's directories.
     let elsewhere = |text: &str| {
         text.replace("../weir/plugins/", &format!("{}/", weir.home().plugins().display()))
             .replace("../weir/", &format!("{}/", workspace().display()))
@@ -68,7 +69,7 @@ fn five_minutes_are_as_the_readme_says() {
         fs::write(file, elsewhere(&block.text)).unwrap();
     }
     let (script, expected) = script(&blocks);
-    assert!(expected.iter().filter(|text| !text.is_empty()).count() >= 3, "the README shows what comes out");
+    assert!(expected.iter().filter(|text| !text.is_empty()).count() >= 3, "the README should show command output");
 
     let path = [target().join("debug").as_path(), python.parent().unwrap(), Path::new("")]
         .map(|folder| folder.display().to_string())
@@ -79,15 +80,15 @@ fn five_minutes_are_as_the_readme_says() {
         .env("PATH", path + &std::env::var("PATH").unwrap())
         .env("WEIR_URL", format!("http://{}", weir.admin))
         .env("WEIR_SERVICE_URL", weir.service_url())
-        // Dependencies are those that this workspace has fetched already, built once for all runs.
+        // Use only dependencies that this workspace has already fetched.
         .env("CARGO_NET_OFFLINE", "true")
         .env("CARGO_TARGET_DIR", folder.path().join("urgent/target"))
         .output()
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "a step failed\n--- printed\n{out}\n--- said\n{err}");
+    assert!(output.status.success(), "a step failed\n--- stdout\n{out}\n--- stderr\n{err}");
     let printed: Vec<&str> = out.split("--\n").collect();
     for (step, expected) in expected.iter().enumerate().filter(|(_, expected)| !expected.is_empty()) {
-        assert_eq!(printed[step], expected, "what step {} printed", step + 1);
+        assert_eq!(printed[step], expected, "output of step {}", step + 1);
     }
 }

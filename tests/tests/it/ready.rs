@@ -1,4 +1,4 @@
-//! When weir is ready, and what is in use as what from the start on.
+//! Readiness, and the kind of extension that each class is expected to be from startup on.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ fn unready(weir: &Weir) -> Option<String> {
     }
 }
 
-/// Files that a start reads, which come when a test wants them to.
+/// Replaces a file that startup reads with a FIFO, so that startup blocks until the test writes to it.
 fn later(home: &Home, file: &str) -> PathBuf {
     let folder = home.data().join("extensions");
     fs::create_dir_all(&folder).unwrap();
@@ -32,21 +32,21 @@ fn later(home: &Home, file: &str) -> PathBuf {
 }
 
 #[test]
-fn a_start_that_takes_long_says_what_it_waits_for_and_others_wait_with_it() {
+fn slow_startup_reports_its_phase_and_holds_requests() {
     let home = Home::new();
     let files = later(&home, "files.json");
     let starting = home.begin();
     let admin = starting.admin();
     let call = |path: &str| http::call(admin, "GET", path, &[], b"").unwrap();
     let reason = "weir is starting: extensions that were registered are opened";
-    wait::until("it to say so", || match call("/weir/v1/ready") {
+    wait::until("the startup phase to be reported", || match call("/weir/v1/ready") {
         answer if answer.status == 503 && answer.reason() == reason => Ok(()),
         answer => Err(answer),
     });
-    assert_eq!(call("/weir/v1/extensions").status, 503, "it is told after a while");
+    assert_eq!(call("/weir/v1/extensions").status, 503, "a held request should eventually get 503");
     std::thread::scope(|scope| {
         let waits = scope.spawn(|| {
-            wait::until("an answer", || match call("/weir/v1/extensions") {
+            wait::until("a successful response", || match call("/weir/v1/extensions") {
                 answer if answer.status == 200 => Ok(()),
                 answer => Err(answer),
             });
@@ -54,7 +54,7 @@ fn a_start_that_takes_long_says_what_it_waits_for_and_others_wait_with_it() {
         fs::write(files, r#"{ "format": 1, "files": {} }"#).unwrap();
         waits.join().unwrap();
     });
-    wait::until("it to be ready", || match call("/weir/v1/ready") {
+    wait::until("weir to be ready", || match call("/weir/v1/ready") {
         answer if answer.status == 200 => Ok(()),
         answer => Err(answer),
     });
@@ -63,7 +63,7 @@ fn a_start_that_takes_long_says_what_it_waits_for_and_others_wait_with_it() {
 }
 
 #[test]
-fn a_start_that_hangs_can_be_stopped() {
+fn hung_startup_can_be_stopped() {
     let home = Home::new();
     let files = later(&home, "files.json");
     let starting = home.begin();
@@ -75,13 +75,13 @@ fn a_start_that_hangs_can_be_stopped() {
 }
 
 #[test]
-fn weir_is_not_ready_while_its_lister_is_not_in_force() {
+fn not_ready_while_lister_is_inactive() {
     let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
     let home = Home::new().set(&format!("listing.class={LISTER}"));
     home.drop_file("lister.wasm", &lister);
     let weir = home.start();
     fs::remove_file(weir.home().plugins().join("lister.wasm")).unwrap();
-    let reason = wait::until("weir to miss its lister", || unready(&weir).ok_or("it is ready"));
+    let reason = wait::until("weir to report the missing lister", || unready(&weir).ok_or("still ready"));
     assert_eq!(reason, format!("no topic can be listed (listing.class): {LISTER} is not registered"));
     weir.bind("public/default/t", "s", "demo.Swap", &Value::Null, "withhold");
     let listed = weir.command(&["extension", "list"]);
@@ -93,20 +93,20 @@ fn weir_is_not_ready_while_its_lister_is_not_in_force() {
         assert!(listed.contains(missing), "{missing:?} is not in {listed}");
     }
     weir.home().drop_file("lister.wasm", &lister);
-    wait::until("weir to have its lister again", || unready(&weir).map_or(Ok(()), Err));
+    wait::until("weir to be ready again", || unready(&weir).map_or(Ok(()), Err));
     let missing = weir.get("/weir/v1/missing");
     assert_eq!(missing.as_array().map(Vec::len), Some(1), "{missing}");
 }
 
 #[test]
-fn what_a_class_is_used_as_is_known_before_the_folder_is_looked_at() {
+fn class_kind_is_known_before_plugin_directory_scan() {
     let Some(filter) = artifacts::read("odd", Form::Component) else { return };
     let home = Home::new().set("listing.class=demo.Swap");
     home.drop_file("swap.wasm", &filter);
-    let refused = home.try_start().err().expect("it has no lister");
+    let refused = home.try_start().err().expect("startup should fail without a lister");
     let sentence = "demo.Swap is in use as a lister, the artifact is a filter";
     assert!(refused.log.contains(sentence), "{}", refused.log);
-    // Nothing of it was taken.
+    // The artifact was not activated.
     assert!(!refused.log.contains("extension in force"), "{}", refused.log);
     let weir = refused.home.without_settings().start();
     weir.wait_in_force("demo.Swap", &filter);

@@ -1,4 +1,5 @@
-//! weir beside a real Pulsar broker: the same answers, or another one with its reason.
+//! Comparison with a real Pulsar broker. Each response must match Pulsar's, or the difference must have a
+//! documented reason.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use weir_tests::weir::Home;
 use weir_tests::{workspace, written};
 
 #[test]
-fn weir_answers_as_pulsar_does() {
+fn responses_match_pulsar() {
     let path = workspace().join("tests/pulsar/broker/answers.txt");
     let mut exchanges = reference::read(&fs::read_to_string(&path).unwrap());
     if let Some(broker) = reference::broker() {
@@ -28,5 +29,5 @@ fn weir_answers_as_pulsar_does() {
         }
     }
     written::check(&path, &reference::write(&exchanges), "reference", "");
-    assert!(unexplained.is_empty(), "nobody says why weir answers something else:\n{unexplained:#?}");
+    assert!(unexplained.is_empty(), "responses differ from Pulsar's without a documented reason:\n{unexplained:#?}");
 }

@@ -1,11 +1,11 @@
-//! Whatever the admin address refuses, it refuses in one form: JSON with a reason.
+//! All admin API errors have one format: JSON with a `reason`.
 
 use weir_tests::weir::Home;
 
 const TOPICS: &str = "/admin/v2/persistent/public/default";
 
 #[test]
-fn every_refusal_is_json_with_a_reason() {
+fn every_error_is_json_with_a_reason() {
     let weir = Home::new().set("limits.admin-body=2KiB").start();
     let long = vec![b' '; 3 << 10];
     let topic = format!("{TOPICS}/t");
@@ -62,7 +62,7 @@ fn every_refusal_is_json_with_a_reason() {
         assert_eq!(answer.status, 400, "{method} {path}: {answer}");
         assert!(answer.reason().contains(reason), "{answer}");
     }
-    // What Pulsar's clients send along is no mistake, nor what they may send one day.
+    // Parameters that Pulsar clients send, now or in the future, are not errors.
     let pulsars = format!("{TOPICS}?authoritative=false&includeSystemTopic=true&one-day=1");
     assert_eq!(weir.call("GET", &pulsars, b"").status, 200);
     let headers = [("X-Weir-Config", "{minutes}")];

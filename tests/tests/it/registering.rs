@@ -1,4 +1,5 @@
-//! Registering a class filter by hand: every form of it, members that differ, checksums, and pulls that wait for one.
+//! Class filter registration over raw connections: every upload form, members with different versions,
+//! checksums, and pulls that wait for a filter.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use weir_tests::weir::{Home, Weir};
 const REGISTER: i64 = 302;
 const PULL: i64 = 11;
 
-/// A name server's answer: the broker, and its filter server.
+/// Returns the addresses of the broker and its filter server from the name server's route.
 fn route(weir: &Weir) -> [SocketAddr; 2] {
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     let route = connection.ask(105, &json!({ "topic": "T" }), b"").json();
@@ -25,7 +26,7 @@ fn connect(weir: &Weir) -> Remoting {
     Remoting::connect(route(weir)[1])
 }
 
-/// A weir with a topic of messages `0`, `1`, …, each of which has its number as the property `n`.
+/// Starts weir with a topic of messages `0`, `1`, …, each with its number as the property `n`.
 fn with_messages(home: Home, n: u32) -> Weir {
     let weir = home.start();
     send(&weir, 0..n);
@@ -63,7 +64,7 @@ fn pull(group: &str, offset: i64, suspend: u32) -> Value {
     })
 }
 
-/// What a group gets from an offset on, by as many pulls as it takes to come to something, or to the end.
+/// Returns the bodies that a group receives from `offset`, pulling until there is a match or the queue ends.
 #[track_caller]
 fn gets(connection: &mut Remoting, group: &str, offset: i64) -> String {
     let response = connection.ask(PULL, &pull(group, offset, 0), b"");
@@ -79,7 +80,7 @@ fn base64(component: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn each_form_filters_for_its_group_alone() {
+fn each_upload_form_applies_only_to_its_group() {
     let home = Home::new();
     let read = |name, form| artifacts::read(name, form);
     let (Some(odd), Some(even)) = (read("odd", Form::Component), read("even", Form::Component)) else {
@@ -90,7 +91,7 @@ fn each_form_filters_for_its_group_alone() {
     let weir = with_messages(home, 10);
     let [broker, filter_server] = route(&weir);
     assert_ne!(broker, filter_server);
-    // Either address will do.
+    // Both addresses accept registrations.
     let (mut one, mut other) = (Remoting::connect(broker), Remoting::connect(filter_server));
     let text = artifacts::text_of("demo.All", 0);
     check_registered(&mut one, "base64", "demo.Swap", &base64(&even));
@@ -118,7 +119,7 @@ fn each_form_filters_for_its_group_alone() {
         }
     };
     check(&weir);
-    // One group's change and removal are its own.
+    // Changing or removing one group's filter does not affect the others.
     check_registered(&mut one, "raw", "demo.Swap", &base64(&even));
     assert_eq!(gets(&mut other, "raw", 0), "0 2 4 6 8");
     check_registered(&mut one, "raw", "demo.Swap", &base64(&odd));
@@ -134,7 +135,7 @@ fn each_form_filters_for_its_group_alone() {
 }
 
 #[test]
-fn a_refusal_says_what_to_send_and_pulls_wait() {
+fn rejected_upload_is_explained_and_pulls_wait() {
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let Some(native) = artifacts::read("odd", Form::Native) else { return };
     let weir = with_messages(Home::new(), 4);
@@ -157,7 +158,7 @@ fn a_refusal_says_what_to_send_and_pulls_wait() {
         assert_eq!(response.code, 1, "{response:?}");
         assert!(response.remark.contains(reason), "{response:?}");
     }
-    // Who may wait does; who may not is told why.
+    // A pull that may be suspended waits. One that may not gets an error with the reason.
     let begun = Instant::now();
     let waited = connection.ask(PULL, &pull("G", 1, 300), b"");
     assert_eq!((waited.code, waited.number("nextBeginOffset")), (19, 1), "{waited:?}");
@@ -167,20 +168,20 @@ fn a_refusal_says_what_to_send_and_pulls_wait() {
     let refused = connection.ask(PULL, &cannot_wait, b"");
     assert_eq!(refused.code, 1);
     assert!(refused.remark.contains("no filter judges for T@G"), "{refused:?}");
-    // A pull that came first gets its messages as soon as there is a filter, on the same connection.
+    // A pull that was sent earlier on the same connection completes as soon as a filter is registered.
     let waiting = connection.send(PULL, &pull("G", 0, 60_000), b"");
     assert!(connection.is_silent(waiting, Duration::from_millis(100)));
     check_registered(&mut connection, "G", "demo.Swap", &base64(&odd));
     assert_eq!(bodies(&connection.answer(waiting)).join(" "), "1 3");
-    // What is bad leaves what is good in force.
+    // An invalid upload leaves the valid filter active.
     assert_eq!(register(&mut connection, "G", "demo.Swap", java).code, 1);
     assert_eq!(gets(&mut connection, "G", 0), "1 3");
 }
 
 #[test]
-fn who_sends_nothing_gets_what_is_bound() {
+fn group_without_upload_uses_its_binding() {
     let weir = with_messages(Home::new(), 4);
-    // 5.1.1: what older ones send is waited for.
+    // Act as client 5.1.1. For older clients, the broker would wait for an upload.
     let connect = |weir: &Weir| {
         let mut connection = connect(weir);
         connection.version = 435;
@@ -201,7 +202,7 @@ fn who_sends_nothing_gets_what_is_bound() {
 }
 
 #[test]
-fn checksums_that_are_none_are_no_fault() {
+fn incorrect_checksums_are_tolerated() {
     let (Some(odd), Some(even)) =
         (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
     else {
@@ -224,7 +225,7 @@ fn checksums_that_are_none_are_no_fault() {
 }
 
 #[test]
-fn a_superseded_version_stays_away_while_its_successor_is_sent() {
+fn superseded_version_is_ignored_while_successor_is_uploaded() {
     let (Some(odd), Some(even)) =
         (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
     else {
@@ -241,9 +242,9 @@ fn a_superseded_version_stays_away_while_its_successor_is_sent() {
         check_registered(&mut new, "G", "demo.Swap", &base64(&even));
         assert_eq!(gets(&mut old, "G", 0), "0 2");
     }
-    // The deployment is taken back.
+    // Simulate a rollback of the deployment.
     drop(new);
-    weir_tests::wait::until("the older version to come back", || {
+    weir_tests::wait::until("the older version to become active again", || {
         register(&mut old, "G", "demo.Swap", &base64(&odd));
         match gets(&mut old, "G", 0).as_str() {
             "1 3" => Ok(()),
@@ -253,7 +254,7 @@ fn a_superseded_version_stays_away_while_its_successor_is_sent() {
 }
 
 #[test]
-fn without_uploads_only_what_is_installed_is_bound() {
+fn disabled_uploads_allow_only_installed_classes() {
     let home = Home::new().set("rocketmq.upload=false");
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     home.drop_file("odd.wasm", &odd);
@@ -268,7 +269,7 @@ fn without_uploads_only_what_is_installed_is_bound() {
 }
 
 #[test]
-fn what_is_sent_again_and_again_costs_nothing() {
+fn repeated_uploads_are_not_recompiled_or_duplicated() {
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
     let weir = with_messages(Home::new(), 4);
     let mut connection = connect(&weir);
@@ -288,13 +289,13 @@ fn what_is_sent_again_and_again_costs_nothing() {
         assert_eq!(connection.ask(REGISTER, &fields, &body).code, 0);
     }
     let compiled = weir.metric("weir_extension_compilations_total");
-    assert!(compiled <= 2, "once by each compiler: {compiled}");
+    assert!(compiled <= 2, "expected at most one compilation per compiler: {compiled}");
     let artifacts = std::fs::read_dir(weir.home().data().join("extensions/artifacts")).unwrap().count();
     assert_eq!(artifacts, 1);
 }
 
 #[test]
-fn a_filter_that_misbehaves_holds_up_no_other_group() {
+fn misbehaving_filter_does_not_block_other_groups() {
     let weir = with_messages(Home::new(), 100);
     let (mut bad, mut good) = (connect(&weir), connect(&weir));
     check_registered(&mut good, "good", "p.F", b"sql92:n = '57'");
@@ -312,7 +313,7 @@ fn a_filter_that_misbehaves_holds_up_no_other_group() {
     for _ in 0..20 {
         let begun = Instant::now();
         assert_eq!(gets(&mut good, "good", 0), "57");
-        // RocketMQ's own filter server delivers nothing to anybody from the first loop on.
+        // RocketMQ's own filter server stops delivering to all groups after the first endless loop.
         assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
     }
 }

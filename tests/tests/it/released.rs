@@ -15,12 +15,12 @@ fn released(name: &str) -> PathBuf {
     weir_tests::workspace().join(format!("tests/released/2254e70-{name}"))
 }
 
-/// Unpacks `data/` and `objects/`, and keeps retention from deleting them.
+/// Unpacks `data/` and `objects/`, and disables retention so that they are not deleted.
 fn released_home() -> Home {
     let home = Home::new();
     let mut tar = Command::new("tar");
     tar.args(["--no-same-owner", "-xf"]).arg(released("data.tar.xz")).arg("-C").arg(home.folder());
-    assert!(tar.status().unwrap().success(), "tar and xz unpack the data directory");
+    assert!(tar.status().unwrap().success(), "failed to unpack the data directory with tar and xz");
     let objects = format!("offload.to={}", home.folder().join("objects").display());
     home.set(&objects)
         .set("storage.retention-size=unlimited")
@@ -29,7 +29,7 @@ fn released_home() -> Home {
         .patient_with("demo.AcceptsEverything")
 }
 
-/// Each payload starts with its six-digit number.
+/// Parses the six-digit number at the start of a payload.
 fn number(payload: &str) -> u32 {
     payload[..6].parse().unwrap()
 }
@@ -57,7 +57,7 @@ fn check_subscription(weir: &Weir, topic: &str, subscription: &str, expected: &[
 }
 
 #[test]
-fn pulsar_topics_and_subscriptions_open_whole() {
+fn released_pulsar_topics_and_subscriptions_are_intact() {
     // The first start may convert the store; the second reads what it wrote.
     let weir = released_home().start().kill().start();
     let topics = "/admin/v2/persistent/public/default";
@@ -73,11 +73,11 @@ fn pulsar_topics_and_subscriptions_open_whole() {
         let Some(()) = check_subscription(&weir, topic, subscription, &expected) else { return };
     }
     let accepted = &weir.extension("demo.AcceptsEverything").unwrap()["counts"]["accepted"];
-    assert!(accepted.as_u64().unwrap() >= 3000, "the uploaded component is still bound: {accepted}");
+    assert!(accepted.as_u64().unwrap() >= 3000, "the uploaded component should still be bound: {accepted}");
 }
 
 #[test]
-fn a_rocketmq_group_keeps_its_offset_and_its_class() {
+fn released_rocketmq_group_keeps_offset_and_class() {
     let weir = released_home().start();
     let numbers =
         |received: Vec<Received>| Vec::from_iter(received.iter().map(|message| number(&message.body)));
@@ -89,10 +89,10 @@ fn a_rocketmq_group_keeps_its_offset_and_its_class() {
     let by_class = java::consume(&weir, "5.4.0", &["T", "g", "CLASS", "my.Class", "broadcast"]).unwrap();
     assert_eq!(numbers(java::receive_all(&by_class, 10)), Vec::from_iter(0..10));
     java::produce(&weir, "5.4.0", "T", "one", &["Tag\t000100\tn=0".to_owned()]).unwrap();
-    assert_eq!(numbers(java::receive_all(&by_class, 1)), [100], "none in between has passed");
+    assert_eq!(numbers(java::receive_all(&by_class, 1)), [100], "no message in between should have passed");
 }
 
-/// Every value of `released` is in `now`.
+/// Asserts that `now` contains every value of `released`.
 #[track_caller]
 fn check_contains(now: &toml::Value, released: &toml::Value, key: &str) {
     let Some(table) = released.as_table() else { return assert_eq!(now, released, "{key}") };
@@ -103,7 +103,7 @@ fn check_contains(now: &toml::Value, released: &toml::Value, key: &str) {
 }
 
 #[test]
-fn the_configuration_flags_routes_and_metrics_still_exist() {
+fn released_config_flags_routes_and_metrics_still_exist() {
     let weir = Home::new().start();
     let print = |arguments: &[&str]| {
         let output = weir.command(arguments);

@@ -1,5 +1,5 @@
-//! RocketMQ's protocol by hand: what arrives and is not what a good client sends, pulls that wait, expressions that
-//! cannot be used. Each bad connection bears it alone.
+//! The RocketMQ protocol over raw connections: malformed input, suspended pulls and invalid expressions. Bad
+//! input affects only its own connection.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,8 +15,8 @@ const PULL: i64 = 11;
 const HEARTBEAT: i64 = 34;
 
 fn connect(weir: &Weir) -> Remoting {
-    // The name server answers whatever the broker does.
-    Remoting::connect(weir.rocketmq.expect("RocketMQ is served"))
+    // The name server port also serves all broker requests.
+    Remoting::connect(weir.rocketmq.expect("the RocketMQ listener is enabled"))
 }
 
 fn send(connection: &mut Remoting, topic: &str, tag: &str, body: &str) -> Response {
@@ -35,7 +35,7 @@ fn pull(offset: i64, suspend: u64, kind: &str, expression: &str) -> Value {
 }
 
 #[test]
-fn what_is_no_frame_closes_only_its_connection() {
+fn invalid_frame_closes_only_its_connection() {
     let weir = Home::new().start();
     let mut beside = connect(&weir);
     let cut = frame(b"{\"code\":105,\"opa", b"");
@@ -60,10 +60,10 @@ fn what_is_no_frame_closes_only_its_connection() {
 }
 
 #[test]
-fn many_bad_connections_leave_the_good_ones_alone() {
+fn stalled_connections_do_not_affect_healthy_ones() {
     let weir = Home::new().set("limits.keep-alive=2s").start();
     let ended = AtomicBool::new(false);
-    // Half of a frame of 8 MiB is announced, and never comes.
+    // Announce a frame of 4 MiB and never send the rest.
     let mut stalled: Vec<Remoting> = (0..200).map(|_| connect(&weir)).collect();
     for connection in &mut stalled {
         connection.write(&[0, 0x40, 0, 0, 0, 0, 0, 9, b'{']);
@@ -78,14 +78,14 @@ fn many_bad_connections_leave_the_good_ones_alone() {
         });
         let closed = stalled.iter_mut().all(Remoting::is_closed);
         ended.store(true, Ordering::Relaxed);
-        assert!(closed, "at the latest by the idle limit");
+        assert!(closed, "the idle limit should close all stalled connections");
     });
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
     assert_eq!(connect(&weir).ask(206, &json!({}), b"").json(), json!({ "topicList": ["T"] }));
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_and_the_connection_goes_on() {
+fn invalid_requests_get_errors_and_connection_stays_open() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     let route = json!({ "topic": "nowhere" });
@@ -122,20 +122,20 @@ fn what_cannot_be_done_is_refused_and_the_connection_goes_on() {
         assert_eq!(response.code, expected, "{code} {fields}: {response:?}");
         assert!(response.remark.contains(remark), "{code} {fields}: {response:?}");
     }
-    // What wants no answer gets none, and what follows is served.
+    // One-way requests and stray responses get no response, and later requests are served.
     connection.write(&frame(br#"{"code":9999,"flag":2,"opaque":77}"#, b""));
     connection.write(&frame(br#"{"code":0,"flag":1,"opaque":78}"#, b""));
     send(&mut connection, "T", "a", "1");
     let silent = connection.is_silent(77, Duration::from_millis(100));
-    assert!(silent, "a request that wants no answer has none");
+    assert!(silent, "a one-way request should get no response");
 }
 
 #[test]
-fn offsets_are_those_of_the_queue() {
+fn queue_offsets_are_reported_correctly() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     let queue = json!({ "topic": "T", "queueId": "0" });
-    assert_eq!(connection.ask(30, &queue, b"").number("offset"), 0, "of a topic that is not there");
+    assert_eq!(connection.ask(30, &queue, b"").number("offset"), 0, "offset of a missing topic");
     for n in 0..5 {
         let sent = send(&mut connection, "T", "a", &n.to_string());
         assert_eq!(sent.number("queueOffset"), n);
@@ -148,7 +148,7 @@ fn offsets_are_those_of_the_queue() {
     assert_eq!(connection.ask(29, &at("0"), b"").number("offset"), 0);
     assert_eq!(connection.ask(29, &at("99999999999999"), b"").number("offset"), 5);
     let group = json!({ "consumerGroup": "G", "topic": "T", "queueId": "0", "commitOffset": "3" });
-    assert_eq!(connection.ask(14, &group, b"").number("offset"), 0, "a group that is new");
+    assert_eq!(connection.ask(14, &group, b"").number("offset"), 0, "offset of a new group");
     assert_eq!(connection.ask(15, &group, b"").code, 0);
     assert_eq!(connection.ask(14, &group, b"").number("offset"), 3);
     for (offset, code, next) in [(5, 19, 5), (6, 21, 0), (-1, 21, 0), (2, 0, 5)] {
@@ -156,14 +156,14 @@ fn offsets_are_those_of_the_queue() {
         assert_eq!((pulled.code, pulled.number("nextBeginOffset")), (code, next), "{offset}: {pulled:?}");
         assert_eq!((pulled.number("minOffset"), pulled.number("maxOffset")), (0, 5));
     }
-    // The offsets were put in when it was read.
+    // The queue offset and the physical offset are filled in when the message is read.
     let pulled = connection.ask(PULL, &pull(4, 0, "TAG", "*"), b"");
     assert_eq!(i64::from_be_bytes(*pulled.body[20..].first_chunk().unwrap()), 4);
     assert_ne!(i64::from_be_bytes(*pulled.body[28..].first_chunk().unwrap()), 0);
 }
 
 #[test]
-fn messages_with_one_hash_are_told_apart_and_passed_over() {
+fn tags_with_colliding_hashes_are_distinguished() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     for n in 0..1000 {
@@ -175,47 +175,48 @@ fn messages_with_one_hash_are_told_apart_and_passed_over() {
     while at < 1001 {
         let pulled = connection.ask(PULL, &pull(at, 5_000, "TAG", "Aa"), b"");
         assert!([0, 20].contains(&pulled.code), "{pulled:?}");
-        assert!(pulled.number("nextBeginOffset") > at, "it moves on: {pulled:?}");
+        assert!(pulled.number("nextBeginOffset") > at, "the pull should advance: {pulled:?}");
         at = pulled.number("nextBeginOffset");
         received.extend(bodies(&pulled));
     }
     assert_eq!(received, ["last"]);
 }
 
-/// A pull that finds messages when it first looks is answered at once, whether it wants them or not.
+/// Waits until one pull is suspended. A pull that finds messages on its first scan returns immediately, even
+/// if none matches.
 fn until_one_waits(weir: &Weir) {
-    until("a pull waits", || match weir.metric("weir_rocketmq_waiting_pulls") {
+    until("a pull to be suspended", || match weir.metric("weir_rocketmq_waiting_pulls") {
         1 => Ok(()),
-        n => Err(format!("{n} wait")),
+        n => Err(format!("{n} are suspended")),
     });
 }
 
 #[test]
-fn a_pull_that_waits_is_woken_by_what_it_wants_and_blocks_nobody() {
+fn suspended_pull_wakes_on_match_without_blocking_connection() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     send(&mut connection, "T", "a", "0");
     let waiting = connection.send(PULL, &pull(1, 30_000, "SQL92", "n > 99"), b"");
     until_one_waits(&weir);
-    // On the same connection, sixty messages that it does not want.
+    // Send 60 non-matching messages on the same connection.
     let others: Vec<u8> = (1..=60).flat_map(|n| record(b"0", &format!("n\u{1}{n}\u{2}"))).collect();
     let mut fields = sending("T", "a", "0");
     fields["m"] = json!("true");
     assert_eq!(connection.ask(SEND_BATCH, &fields, &others).code, 0);
-    assert!(connection.is_silent(waiting, Duration::from_millis(300)), "what is not wanted does not wake it");
+    assert!(connection.is_silent(waiting, Duration::from_millis(300)), "non-matching messages should not wake the pull");
     let begun = Instant::now();
     send(&mut connection, "T", "a", "100");
     let mut woken = connection.answer(waiting);
     assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
     if woken.code == 20 {
-        // The machine took seconds for that: the pull had to say that it passed over some.
+        // On a slow machine, the pull may first return to report the messages that it skipped.
         woken = connection.ask(PULL, &pull(61, 30_000, "SQL92", "n > 99"), b"");
     }
     assert_eq!(
         (woken.code, woken.number("nextBeginOffset"), bodies(&woken)),
         (0, 62, vec!["100".to_owned()])
     );
-    // Long before its time is over, a pull says how far it has looked: its client commits that.
+    // A pull reports its scan progress long before its timeout, so that the client can commit it.
     let waiting = connection.send(PULL, &pull(62, 60_000, "SQL92", "n > 999"), b"");
     send(&mut connection, "T", "a", "5");
     let ended = connection.answer(waiting);
@@ -241,7 +242,7 @@ fn heartbeat(kind: &str, expression: &str, version: i64) -> Vec<u8> {
     .into_bytes()
 }
 
-/// A pull that leaves the expression to the heartbeat.
+/// Builds a pull that uses the subscription from the group's heartbeat.
 fn pull_of_group(version: i64) -> Value {
     let mut pull = pull(0, 0, "", "");
     pull["sysFlag"] = json!("0");
@@ -250,11 +251,11 @@ fn pull_of_group(version: i64) -> Value {
 }
 
 #[test]
-fn a_bad_expression_is_refused_and_does_not_displace_a_good_one() {
+fn invalid_expression_is_rejected_and_keeps_previous_one() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     (0..5).for_each(|n| drop(send(&mut connection, "T", "a", &n.to_string())));
-    assert_eq!(connection.ask(PULL, &pull_of_group(0), b"").code, 24, "nobody said what it wants");
+    assert_eq!(connection.ask(PULL, &pull_of_group(0), b"").code, 24, "no subscription has been registered yet");
     assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n >= 3", 10)).code, 0);
     assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(10), b"")), ["3", "4"]);
     let bad = [
@@ -276,22 +277,22 @@ fn a_bad_expression_is_refused_and_does_not_displace_a_good_one() {
         let response = connection.ask(46, &json!({}), checked.to_string().as_bytes());
         assert_eq!(response.code, 23, "{response:?}");
         assert!(!response.remark.is_empty());
-        // A header has no room for the longest.
+        // The longest expression does not fit in a header.
         if expression.len() < 100_000 {
             let along = connection.ask(PULL, &pull(0, 0, "SQL92", expression), b"");
-            assert_eq!(along.code, 23, "never unfiltered: {along:?}");
+            assert_eq!(along.code, 23, "an invalid expression must never return unfiltered messages: {along:?}");
         }
         assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", expression, version)).code, 0);
         let refused = connection.ask(PULL, &pull_of_group(version), b"");
         assert_eq!(refused.code, 27, "{refused:?}");
-        assert!(refused.remark.contains(&response.remark), "with the same reason: {refused:?}");
-        assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(10), b"")), ["3", "4"], "the good one is");
+        assert!(refused.remark.contains(&response.remark), "the reason should be the same: {refused:?}");
+        assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(10), b"")), ["3", "4"], "the valid expression should still apply");
         assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     }
     assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n = 1", 90)).code, 0);
     assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(90), b"")), ["1"]);
-    assert_eq!(connection.ask(PULL, &pull_of_group(91), b"").code, 25, "nobody has said that yet");
-    // A group that never had a good one is told why.
+    assert_eq!(connection.ask(PULL, &pull_of_group(91), b"").code, 25, "this subscription version is not known yet");
+    // A group that never had a valid expression also gets the reason.
     let fresh = String::from_utf8(heartbeat("SQL92", "n >", 1)).unwrap().replace("\"G\"", "\"H\"");
     assert_eq!(connection.ask(HEARTBEAT, &json!({}), fresh.as_bytes()).code, 0);
     let mut pull = pull_of_group(1);
@@ -302,7 +303,7 @@ fn a_bad_expression_is_refused_and_does_not_displace_a_good_one() {
 }
 
 #[test]
-fn members_are_told_of_each_other() {
+fn group_members_are_notified_of_changes() {
     let weir = Home::new().start();
     let mut first = connect(&weir);
     assert_eq!(first.ask(HEARTBEAT, &json!({}), &heartbeat("TAG", "*", 1)).code, 0);
@@ -314,12 +315,12 @@ fn members_are_told_of_each_other() {
         |connection: &mut Remoting| connection.ask(38, &group, b"").json()["consumerIdList"].clone();
     assert_eq!(members(&mut first), json!(["client", "other"]));
     drop(second);
-    until("the member to be gone", || match members(&mut first) {
+    until("the member to leave", || match members(&mut first) {
         members if members == json!(["client"]) => Ok(()),
         members => Err(members.to_string()),
     });
-    // It joined, another came, and went.
-    until("it to be told of each", || {
+    // Expect three notifications: this member joined, the other joined, and the other left.
+    until("all three notifications", || {
         first.ask(38, &group, b"");
         if first.told.len() >= 3 { Ok(()) } else { Err(first.told.len()) }
     });

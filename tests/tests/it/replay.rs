@@ -1,5 +1,5 @@
-//! A replay judges stored messages by the version in force and a candidate: it says what a plain computation says,
-//! and leaves no trace.
+//! Replay of stored messages through the active version and a candidate. Its result must match a reference
+//! computation, and it must have no side effects.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 
@@ -16,7 +16,7 @@ const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/stored";
 const MESSAGES: usize = 500;
 
-/// What the message with this number tells a version to do that does what it is told …
+/// Returns the action that message `n` requests from the misbehaving filter.
 fn act(n: usize) -> &'static str {
     match n % 7 {
         2 => "reject",
@@ -27,7 +27,7 @@ fn act(n: usize) -> &'static str {
     }
 }
 
-/// … and what that says.
+/// Returns the verdict that the misbehaving filter gives message `n`.
 fn says(n: usize) -> &'static str {
     match act(n) {
         "reject" => "reject",
@@ -37,8 +37,8 @@ fn says(n: usize) -> &'static str {
     }
 }
 
-/// A weir with a stored topic, read by one subscription, and the messages' ids. The version in force accepts
-/// everything.
+/// Starts weir with a stored topic that one subscription has partly consumed, and returns the message IDs.
+/// The active version accepts everything.
 fn stored(home: Home) -> Option<(Weir, Vec<String>)> {
     python::interpreter()?;
     let weir = home.start();
@@ -57,17 +57,17 @@ fn stored(home: Home) -> Option<(Weir, Vec<String>)> {
         ids[usize::try_from(one["acknowledged"].as_u64().unwrap()).unwrap()] = id(&one["id"]);
     }
     let read = python::start("consume.py", &[&url, TOPIC, "s", "--count", "300"])?.rest();
-    assert_eq!(read.len(), 301, "some of them were read");
+    assert_eq!(read.len(), 301, "part of the topic should be consumed");
     Some((weir, ids))
 }
 
-/// Runs a replay and gives its differences, and its end.
+/// Runs a replay and returns the verdict differences and the final summary.
 #[track_caller]
 fn replay(weir: &Weir, arguments: &[&str]) -> (Vec<(String, String, String)>, Value) {
     let arguments = [&["extension", "replay", CLASS, "--topic", TOPIC, "-o", "json"], arguments].concat();
     let lines = command(weir, &arguments, 0);
     let mut lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let end = lines.pop().expect("it ends with how the two compare");
+    let end = lines.pop().expect("the output ends with a summary");
     let text = |of: &Value| of.as_str().unwrap().to_owned();
     let differences = lines.iter().map(|line| &line["difference"]);
     let differences =
@@ -80,11 +80,11 @@ fn expected(ids: &[String], numbers: std::ops::Range<usize>) -> Vec<(String, Str
     differ.map(|n| (ids[n].clone(), "accept".to_owned(), says(n).to_owned())).collect()
 }
 
-/// All that a replay might have changed.
+/// Captures all state that a replay could have changed.
 fn traces(weir: &Weir) -> (Value, Value, u64) {
     let extension = weir.extension(CLASS).unwrap();
     let mut stats = weir.stats("public/default/stored");
-    // These are of the moment.
+    // Rates vary over time.
     stats["subscriptions"]["s"].as_object_mut().unwrap().retain(|name, _| !name.contains("Rate"));
     let mut counts = extension["counts"].clone();
     counts.as_object_mut().unwrap().retain(|name, _| !["instances", "memory"].contains(&name.as_str()));
@@ -92,18 +92,18 @@ fn traces(weir: &Weir) -> (Value, Value, u64) {
 }
 
 #[test]
-fn a_replay_is_a_plain_computation_and_leaves_no_trace() {
+fn replay_matches_reference_and_has_no_side_effects() {
     let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
     let home = Home::new().set("plugins.replay-share=100%");
     let Some((weir, ids)) = stored(home) else { return };
     let path = artifacts::path("misbehaving", Form::Component);
     let file = ["--file", path.to_str().unwrap()];
-    let before = wait::until("what was read to be written down", || {
+    let before = wait::until("the statistics to settle", || {
         let (one, other) = (traces(&weir), traces(&weir));
-        if one == other { Ok(one) } else { Err("it changes") }
+        if one == other { Ok(one) } else { Err("still changing") }
     });
 
-    // By a component that is not kept.
+    // Replay with a component that is not stored.
     let (differences, end) = replay(&weir, &file);
     assert_eq!(differences, expected(&ids, 0..MESSAGES));
     let diff = &end["diff"];
@@ -115,7 +115,7 @@ fn a_replay_is_a_plain_computation_and_leaves_no_trace() {
     assert_eq!((&end["unreadable"], &end["ended"]), (&json!(0), &json!("at the end of what is stored")));
     assert_eq!(weir.extension(CLASS).unwrap()["candidate"], Value::Null);
 
-    // By the candidate: from an entry on, so many messages, for a subscription.
+    // Replay with the candidate, given a start entry, a message count and a subscription.
     let _ = put_candidate(&weir, CLASS, &misbehaving).ok();
     let (entry, _index) = ids[100].rsplit_once(':').unwrap();
     let some = ["--from", entry, "--count", "130", "-s", "s", "--candidate"];
@@ -127,7 +127,7 @@ fn a_replay_is_a_plain_computation_and_leaves_no_trace() {
     let (differences, _) = replay(&weir, &["--from", "2001-01-01 00:00:00", "--count", "1000000"]);
     assert_eq!(differences, expected(&ids, 0..MESSAGES));
 
-    assert_eq!(traces(&weir), before, "nothing was delivered, acknowledged or counted");
+    assert_eq!(traces(&weir), before, "nothing should be delivered, acknowledged or counted");
     assert_eq!(weir.get(&format!("/weir/v1/extensions/{CLASS}/diff"))["messages"], json!(0));
 
     let arguments = ["extension", "replay", CLASS, "--topic", TOPIC, "--count", "20"];
@@ -140,7 +140,7 @@ fn a_replay_is_a_plain_computation_and_leaves_no_trace() {
 }
 
 #[test]
-fn a_replay_says_what_is_wrong_with_what_was_asked() {
+fn invalid_replay_requests_are_explained() {
     let Some((weir, _)) = stored(Home::new()) else { return };
     let native = artifacts::path("misbehaving", Form::Native);
     let path = artifacts::path("misbehaving", Form::Component);
@@ -159,7 +159,7 @@ fn a_replay_says_what_is_wrong_with_what_was_asked() {
 }
 
 #[test]
-fn a_replay_ends_when_its_client_goes_and_a_hostile_one_by_itself() {
+fn replay_stops_on_disconnect_and_on_failing_candidate() {
     let slow = Home::new().set("plugins.replay-share=0.001%");
     let Some((weir, _)) = stored(slow) else { return };
     let trapping = artifacts::trapping(CLASS);
@@ -184,7 +184,7 @@ fn a_replay_ends_when_its_client_goes_and_a_hostile_one_by_itself() {
     assert_eq!(refused.status, 503, "{refused}");
     assert!(refused.reason().contains("2 replays are under way, no more may be"), "{refused}");
     drop(clients);
-    wait::until("there to be room for another one", || match another() {
+    wait::until("a replay slot to become free", || match another() {
         answer if answer.status == 200 => Ok(()),
         other => Err(other),
     });

@@ -1,4 +1,4 @@
-//! Ends and starts: what was acknowledged is there, what is under way is finished.
+//! Shutdown and restart. Acknowledged data survives, and work in progress completes.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use weir_tests::weir::{Home, Weir};
 const TOPIC: &str = "persistent://public/default/restart";
 
 #[test]
-fn an_acknowledged_send_survives_kill_9() {
+fn acknowledged_send_survives_kill() {
     let mut home = Home::new();
     let mut acknowledged = 0;
     for round in 0..3_u64 {
         let weir = home.start();
         let mut connection = Connection::open(weir.pulsar);
         assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
-        // Published at once; killed when some are acknowledged.
+        // Pipeline the sends, and kill weir once some are acknowledged.
         for i in 0..500 {
             let number = round * 1000 + i;
             let body = Fields::new().int(1, 1).int(2, number);
@@ -31,7 +31,7 @@ fn an_acknowledged_send_survives_kill_9() {
             receipts.insert(receipt.body.int(2).unwrap());
         }
         let killed = weir.kill();
-        // What was on its way to us counts too.
+        // Receipts that were already in flight count too.
         while let Ok(Some(receipt)) = connection.receive() {
             receipts.insert(receipt.body.int(2).unwrap());
         }
@@ -45,15 +45,15 @@ fn an_acknowledged_send_survives_kill_9() {
             let message = connection.read_kind(kind::MESSAGE);
             found.push(payload(&message.entry));
         }
-        assert!(found.is_sorted(), "in the order in which they were sent");
+        assert!(found.is_sorted(), "messages should arrive in publish order");
         let once: BTreeSet<_> = found.iter().collect();
-        assert_eq!(once.len(), found.len(), "each once");
+        assert_eq!(once.len(), found.len(), "each message should arrive once");
         assert!(found.len() >= acknowledged);
         home = weir.kill();
     }
 }
 
-/// The number in an entry's payload, behind a `#`.
+/// Returns the number after the `#` in an entry's payload.
 fn payload(entry: &[u8]) -> u64 {
     let text: Vec<u8> = entry.iter().rev().take_while(|byte| byte.is_ascii_digit()).copied().collect();
     String::from_utf8(text.into_iter().rev().collect()).unwrap().parse().unwrap()
@@ -83,7 +83,7 @@ fn acknowledgements_survive_kill_9() {
 }
 
 #[test]
-fn sigterm_drains_and_ends_well() {
+fn sigterm_drains_and_exits_cleanly() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -97,7 +97,7 @@ fn sigterm_drains_and_ends_well() {
     assert_eq!(payload(&connection.read_kind(kind::MESSAGE).entry), 0);
 }
 
-/// A consumer with permits that reads nothing: a stop waits for it as long as it may.
+/// Opens a consumer that has permits but never reads, so shutdown waits for it until the drain timeout.
 fn deaf(weir: &Weir) -> Connection {
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -107,7 +107,7 @@ fn deaf(weir: &Weir) -> Connection {
     }
     assert_eq!(connection.subscribe(TOPIC, "deaf", 2, 2).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
-    wait::until("the sockets to be full", || match weir.metric("weir_delivering_bytes") {
+    wait::until("the socket buffers to fill up", || match weir.metric("weir_delivering_bytes") {
         held if held > 8 << 20 => Ok(()),
         held => Err(held),
     });
@@ -115,14 +115,14 @@ fn deaf(weir: &Weir) -> Connection {
 }
 
 #[test]
-fn two_signals_at_once_are_one() {
+fn two_simultaneous_signals_count_as_one() {
     let weir = Home::new().set("limits.drain-timeout=12s").start();
     let _deaf = deaf(&weir);
     let log = weir.log_so_far();
     weir.ask_to_stop();
     let (_home, status) = weir.stop();
     assert!(status.success(), "{status}");
-    wait::until("the end to be logged", || {
+    wait::until("the shutdown to be logged", || {
         let log = log.lock();
         let in_order = log.iter().any(|line| line.contains("INFO stopped"));
         if in_order { Ok(()) } else { Err(log.join("\n")) }
@@ -131,11 +131,11 @@ fn two_signals_at_once_are_one() {
 }
 
 #[test]
-fn a_later_signal_stops_at_once() {
+fn second_signal_stops_immediately() {
     let weir = Home::new().set("limits.drain-timeout=10m").start();
     let _deaf = deaf(&weir);
     let log = weir.log_so_far();
-    wait::until("a signal to be taken for a second one", || {
+    wait::until("a second signal to be recognized", || {
         weir.ask_to_stop();
         let log = log.lock();
         if log.iter().any(|line| line.contains("second signal")) { Ok(()) } else { Err(log.join("\n")) }
@@ -143,26 +143,26 @@ fn a_later_signal_stops_at_once() {
 }
 
 #[test]
-fn a_data_folder_in_use_is_refused() {
+fn data_directory_in_use_fails_startup() {
     let weir = Home::new().start();
     let data = format!("storage.data={}", weir.home().data().display());
-    let refused = Home::new().set(&data).try_start().err().expect("is refused");
+    let refused = Home::new().set(&data).try_start().err().expect("startup should fail");
     assert!(!refused.status.success());
     assert!(refused.log.contains("in use by another process"), "{}", refused.log);
 }
 
 #[test]
-fn a_data_folder_of_another_format_is_refused() {
+fn unknown_data_format_fails_startup() {
     let home = Home::new().start().kill();
     let format = home.data().join("store/format");
     std::fs::write(&format, "weir store format 99\n").unwrap();
-    let refused = home.try_start().err().expect("is refused");
+    let refused = home.try_start().err().expect("startup should fail");
     assert!(refused.log.contains("holds data of format 99"), "{}", refused.log);
 }
 
-/// What is found late is found before anybody has used what was made.
+/// Even a late startup failure occurs before the new directories are used, so they can be removed.
 #[test]
-fn a_start_that_fails_leaves_nothing_behind() {
+fn failed_startup_leaves_no_files() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = format!("listen.admin={}", taken.local_addr().unwrap());
     for (setting, said) in
@@ -170,25 +170,25 @@ fn a_start_that_fails_leaves_nothing_behind() {
     {
         let home = Home::new().set(setting);
         std::fs::remove_dir(home.plugins()).unwrap();
-        let refused = home.try_start().err().expect("is refused");
+        let refused = home.try_start().err().expect("startup should fail");
         assert!(refused.log.contains(said), "{}", refused.log);
         let left: Vec<_> = std::fs::read_dir(refused.home.folder()).unwrap().collect();
         assert!(left.is_empty(), "after {setting}: {left:?}");
     }
     let home = Home::new().start().kill().set("listing.class=demo.None");
-    let refused = home.try_start().err().expect("is refused");
-    assert!(refused.home.data().join("store/format").exists(), "what was there before stays");
+    let refused = home.try_start().err().expect("startup should fail");
+    assert!(refused.home.data().join("store/format").exists(), "existing data should be preserved");
 }
 
 #[test]
-fn the_start_counts_all_topics() {
+fn startup_log_counts_all_topics() {
     let weir = Home::new().start();
     for topic in ["one", "two"] {
         let _ = weir.put(&format!("/admin/v2/persistent/public/default/{topic}"), &json!({})).ok();
     }
     let weir = weir.kill().start();
-    let opened = wait::until("it to be told", || {
-        weir.log().into_iter().find(|line| line.contains("store opened")).ok_or("it is not")
+    let opened = wait::until("the store to be logged as opened", || {
+        weir.log().into_iter().find(|line| line.contains("store opened")).ok_or("not logged yet")
     });
     assert!(opened.contains("topics=2"), "{opened}");
 }

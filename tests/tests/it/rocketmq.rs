@@ -1,5 +1,5 @@
-//! Stock RocketMQ clients against weir's name server and broker: sent, pulled, filtered, shared, and found again
-//! after a restart.
+//! Stock RocketMQ clients against weir's name server and broker: sending, pulling, filtering, rebalancing and
+//! restarts.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,10 +25,10 @@ fn check_version(version: &str) {
     let all = consume(&weir, version, &["T", "everybody", "TAG", "*"]).unwrap();
     let received = receive_all(&all, 50);
     check_bodies(&received, 0..50);
-    // Each queue has its offsets without gaps, and the batch lies in one of them.
+    // The offsets of each queue have no gaps, and the batch is stored in a single queue.
     let mut queues = BTreeMap::<u32, Vec<u64>>::new();
     received.iter().for_each(|message| queues.entry(message.queue).or_default().push(message.offset));
-    assert_eq!(queues.len(), 4, "a producer wants four queues: {queues:?}");
+    assert_eq!(queues.len(), 4, "a producer should create four queues: {queues:?}");
     for offsets in queues.values_mut() {
         offsets.sort_unstable();
         assert!(offsets.iter().copied().eq(0..offsets.len() as u64), "{queues:?}");
@@ -42,17 +42,17 @@ fn check_version(version: &str) {
     let sql = consume(&weir, version, &["T", "chosen", "SQL92", sql]).unwrap();
     check_bodies(&receive_all(&sql, 10), (10..30).filter(|n| n % 2 == 0));
 
-    // All three wait: what comes wakes those that want it.
+    // All three consumers are long-polling. New messages wake those whose filter matches.
     produce(&weir, version, "T", "oneway", &lines(50..60)).unwrap();
     check_bodies(&receive_all(&all, 10), 50..60);
     check_bodies(&receive_all(&tag, 5), (50..60).filter(|n| n % 2 == 1));
     produce(&weir, version, "T", "one", &["TagA\tlast\tn=20".to_owned()]).unwrap();
-    assert_eq!(receive(&sql).body, "last", "and nothing before it");
+    assert_eq!(receive(&sql).body, "last", "no other message should arrive first");
     assert_eq!(receive(&all).body, "last");
 }
 
 #[test]
-fn the_stock_tool_sees_how_far_a_group_is_and_sets_it_back() {
+fn admin_tool_shows_and_resets_group_progress() {
     let weir = Home::new().start();
     let Some(_) = produce(&weir, GO, "T", "one", &lines(0..6)) else { return };
     let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]).unwrap();
@@ -76,9 +76,9 @@ fn the_stock_tool_sees_how_far_a_group_is_and_sets_it_back() {
     check_bodies(&receive_all(&again, 9), 0..9);
 }
 
-/// The tool says that what is not refused is done.
+/// The tool reports success for any request that is not rejected.
 #[test]
-fn what_cannot_be_made_of_a_topic_is_refused() {
+fn unsupported_topic_settings_are_rejected() {
     let weir = Home::new().start();
     let update = |perm: &str| {
         let arguments = ["updateTopic", "-c", "standalone", "-t", "T", "-r", "3", "-w", "3", "-p", perm];
@@ -90,9 +90,9 @@ fn what_cannot_be_made_of_a_topic_is_refused() {
     assert!(read_only.contains("perm is 4, expected 6") && !read_only.contains("success"), "{read_only}");
 }
 
-/// Its consumers have offsets in the topic that is gone, and get all of the next one of that name.
+/// Consumers that have offsets from the deleted topic still receive all messages of the recreated one.
 #[test]
-fn a_topic_that_is_made_anew_is_consumed_from_its_begin() {
+fn recreated_topic_is_consumed_from_start() {
     let weir = Home::new().start();
     let Some(_) = produce(&weir, GO, "T", "one", &lines(0..12)) else { return };
     let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*", "quick"]).unwrap();
@@ -101,14 +101,14 @@ fn a_topic_that_is_made_anew_is_consumed_from_its_begin() {
     assert!(deleted.contains("success"), "{deleted}");
     produce(&weir, GO, "T", "one", &lines(12..24)).unwrap();
     check_bodies(&receive_all(&consumer, 12), 12..24);
-    // Whoever is new there misses nothing, either.
+    // A new group also receives all messages.
     let another = consume(&weir, "4.2.0", &["T", "H", "TAG", "*"]).unwrap();
     check_bodies(&receive_all(&another, 12), 12..24);
 }
 
-/// It has no retry topic, by which the tool looks for it.
+/// A broadcasting group has no retry topic, which is how the tool normally locates a group.
 #[test]
-fn the_stock_tool_finds_a_group_that_broadcasts() {
+fn admin_tool_finds_broadcasting_group() {
     let weir = Home::new().start();
     let Some(_) = produce(&weir, GO, "T", "one", &lines(0..1)) else { return };
     let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*", "broadcast"]).unwrap();
@@ -117,9 +117,9 @@ fn the_stock_tool_finds_a_group_that_broadcasts() {
     assert!(connected.contains("BROADCASTING"), "{connected}");
 }
 
-/// A message is found by its key, and by the id that its producer gave it; and the tool says who has had it.
+/// The tool finds a message by its key and by its producer-assigned ID, and shows which groups consumed it.
 #[test]
-fn the_stock_tool_finds_a_message_and_who_consumed_it() {
+fn admin_tool_finds_message_and_its_consumers() {
     let weir = Home::new().start();
     let send = |body: &str, key: &str| {
         let said = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", body, "-k", key])?;
@@ -146,22 +146,22 @@ fn the_stock_tool_finds_a_message_and_who_consumed_it() {
 }
 
 #[test]
-fn a_client_of_4_2_sends_and_gets_what_it_asks_for() {
+fn client_4_2_sends_and_receives_with_filters() {
     check_version("4.2.0");
 }
 
 #[test]
-fn a_client_of_4_9_sends_and_gets_what_it_asks_for() {
+fn client_4_9_sends_and_receives_with_filters() {
     check_version("4.9.8");
 }
 
 #[test]
-fn a_client_of_5_sends_and_gets_what_it_asks_for() {
+fn client_5_sends_and_receives_with_filters() {
     check_version("5.4.0");
 }
 
 #[test]
-fn a_client_in_go_sends_and_gets_what_it_asks_for() {
+fn go_client_sends_and_receives_with_filters() {
     let weir = Home::new().start();
     let Some(said) = produce(&weir, GO, "T", "one", &lines(0..40)) else { return };
     assert_eq!(said, vec!["sent"; 40]);
@@ -175,7 +175,7 @@ fn a_client_in_go_sends_and_gets_what_it_asks_for() {
 }
 
 #[test]
-fn a_group_goes_on_where_it_was_after_a_restart() {
+fn group_resumes_at_its_offset_after_restart() {
     let version = "4.9.8";
     let weir = Home::new().start();
     if produce(&weir, version, "T", "one", &lines(0..20)).is_none() {
@@ -183,7 +183,8 @@ fn a_group_goes_on_where_it_was_after_a_restart() {
     }
     let mut consumer = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
     check_bodies(&receive_all(&consumer, 20), 0..20);
-    // At its end it commits what its listener has said yes to, which comes after the last line.
+    // On exit, the client commits what its listener has acknowledged, which happens after the last line is
+    // printed.
     until_passed(&weir, "G", "T");
     consumer.end_input();
     assert_eq!(consumer.line(), None);
@@ -194,7 +195,7 @@ fn a_group_goes_on_where_it_was_after_a_restart() {
 }
 
 #[test]
-fn members_of_a_group_share_and_take_over() {
+fn group_members_share_queues_and_take_over() {
     let version = "5.4.0";
     let weir = Home::new().start();
     if produce(&weir, version, "T", "one", &lines(0..1)).is_none() {
@@ -204,7 +205,7 @@ fn members_of_a_group_share_and_take_over() {
     assert_eq!(receive(&first).body, "message 000");
     let second = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
     let everywhere = consume(&weir, version, &["T", "B", "TAG", "*", "broadcast"]).unwrap();
-    // They share when both get some of what is sent.
+    // The rebalance is complete once both members receive messages.
     let mut sent = 1;
     wait::until("both members to get messages", || {
         produce(&weir, version, "T", "one", &lines(sent..sent + 8)).unwrap();
@@ -228,12 +229,12 @@ fn members_of_a_group_share_and_take_over() {
         let body = receive(&second).body;
         left -= u32::from(bodies(from..from + 8).contains(&body));
     }
-    // What is broadcast comes whole.
+    // The broadcasting consumer receives every message.
     check_bodies(&receive_all(&everywhere, sent as usize + 8), 0..sent + 8);
 }
 
 #[test]
-fn what_a_new_client_packs_an_old_one_reads() {
+fn old_client_reads_messages_compressed_by_new_client() {
     let weir = Home::new().start();
     for (topic, codec) in [("L", "LZ4"), ("Z", "ZSTD")] {
         let padded = ["TagA\tlarge\tPAD=9000".to_owned()];
@@ -250,7 +251,7 @@ fn what_a_new_client_packs_an_old_one_reads() {
 }
 
 #[test]
-fn an_operator_sees_topics_and_how_far_groups_are() {
+fn topic_listing_shows_queues_and_group_lag() {
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     for n in 0..5 {
@@ -276,7 +277,7 @@ fn an_operator_sees_topics_and_how_far_groups_are() {
 }
 
 #[test]
-fn tags_with_one_hash_are_told_apart_and_passed_over_once() {
+fn colliding_tags_are_distinguished_and_skipped_once() {
     let version = "4.9.8";
     let weir = Home::new().start();
     let tagged = |tag: &str, n: usize| vec![format!("{tag}\t{tag}"); n];
@@ -290,19 +291,20 @@ fn tags_with_one_hash_are_told_apart_and_passed_over_once() {
         let sent = weir.metric("weir_delivered_messages_total");
         produce(&weir, version, &topic, "one", &tagged(tag, 1)).unwrap();
         assert_eq!(receive(&consumer).body, tag);
-        // Another member begins where the group is.
+        // A new member starts at the group's offset.
         drop(consumer);
         let consumer = consume(&weir, version, &[&topic, "G", "TAG", tag]).unwrap();
         produce(&weir, version, &topic, "one", &tagged(tag, 1)).unwrap();
         assert_eq!(receive(&consumer).body, tag);
         let sent = weir.metric("weir_delivered_messages_total") - sent;
-        assert!((2..=3).contains(&sent), "the right ones alone were sent: {sent}");
+        assert!((2..=3).contains(&sent), "only matching messages should be delivered: {sent}");
     }
 }
 
-/// A client whose heartbeat was left out, as it does while another one is under way, is asked.
+/// A client skips a heartbeat while another one is in flight. The broker then queries the client for its
+/// subscription.
 #[test]
-fn a_rebalance_that_nobody_was_told_of_stops_no_pull() {
+fn rebalance_without_heartbeat_does_not_stop_pulls() {
     for version in ["4.2.0", "4.9.8", "5.4.0"] {
         let weir = Home::new().start();
         if produce(&weir, version, "T", "one", &["rare\t0".to_owned()]).is_none() {
@@ -310,7 +312,8 @@ fn a_rebalance_that_nobody_was_told_of_stops_no_pull() {
         }
         let mut consumer = consume(&weir, version, &["T", "G", "SQL92", "TAGS = 'rare'", "silent"]).unwrap();
         assert_eq!(receive(&consumer).body, "0");
-        // Pulls that wait already know the version before, and a heartbeat comes a second after the start.
+        // Use several rounds: pulls that are already suspended carry the previous version, and a heartbeat
+        // arrives one second after startup.
         for round in 1..=4 {
             consumer.send("again");
             assert_eq!(consumer.line().as_deref(), Some("told nobody"));
@@ -324,7 +327,7 @@ fn a_rebalance_that_nobody_was_told_of_stops_no_pull() {
 }
 
 #[test]
-fn a_version_that_a_client_does_not_explain_is_refused() {
+fn unconfirmed_subscription_version_is_rejected() {
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     assert_eq!(connection.ask(310, &sending("T", "other", "0"), b"x").code, 0);
@@ -341,12 +344,12 @@ fn a_version_that_a_client_does_not_explain_is_refused() {
     assert_eq!(connection.ask(11, &pull("1"), &[]).code, 0);
     let refused = connection.ask(11, &pull("2"), &[]);
     assert_eq!((refused.code, refused.remark.as_str()), (25, "the consumer's subscription not latest"));
-    let asked = connection.told.iter().find(|request| request.code == 307).expect("it was asked");
+    let asked = connection.told.iter().find(|request| request.code == 307).expect("the broker queried the client");
     assert_eq!((asked.fields["consumerGroup"].as_str(), asked.fields["clientId"].as_str()), ("G", "c"));
 }
 
 #[test]
-fn a_rare_match_comes_at_once() {
+fn rare_match_is_delivered_immediately() {
     const BETWEEN: usize = 20_000;
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
@@ -362,13 +365,14 @@ fn a_rare_match_comes_at_once() {
         let begun = Instant::now();
         assert_eq!(connection.ask(320, &fields, &batch(&["rare"])).code, 0);
         assert_eq!(receive(&consumer).tag, "rare");
-        // A pull that waited for its time alone would take fifteen seconds. A client's start takes what it takes.
+        // A pull that only returned on its timeout would take 15 seconds. The first round is exempt because
+        // it includes client startup.
         assert!(round == 0 || begun.elapsed() < Duration::from_secs(10), "{round}: {:?}", begun.elapsed());
     }
 }
 
 #[test]
-fn orderly_consumers_get_each_queue_in_its_order() {
+fn orderly_consumer_receives_each_queue_in_order() {
     let version = "4.9.8";
     let weir = Home::new().start();
     if produce(&weir, version, "T", "one", &lines(0..40)).is_none() {

@@ -10,7 +10,7 @@ use weir_tests::wait::until;
 use weir_tests::weir::Home;
 
 #[test]
-fn the_python_client_sends_and_receives() {
+fn python_client_sends_and_receives() {
     let weir = Home::new().start();
     let Some(_) = produce(&weir, PYTHON, "T", "one", &lines(0..12)) else { return };
     produce(&weir, PYTHON, "T", "batch", &lines(12..20)).unwrap();
@@ -19,14 +19,14 @@ fn the_python_client_sends_and_receives() {
     check_bodies(&receive_all(&tagged, 10), (0..20).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&orderly, 20), 0..20);
 
-    // It expects the offsets of a reset in a format of its own.
+    // This client expects the offsets of a reset in its own format.
     let reset = json!({ "topic": "T", "group": "tagged", "timestamp": 0, "isForce": true });
     assert_eq!(Remoting::connect(weir.rocketmq.unwrap()).ask(222, &reset, b"").code, 0);
     assert_eq!(receive(&tagged).tag, "TagB");
 }
 
 #[test]
-fn consumers_continue_after_a_restart_without_a_heartbeat() {
+fn consumers_continue_after_restart_without_heartbeat() {
     let weir = Home::new().start();
     let send = |weir: &weir_tests::weir::Weir, bodies: [&str; 2]| {
         let mut connection = Remoting::connect(weir.rocketmq.unwrap());
@@ -50,7 +50,7 @@ fn consumers_continue_after_a_restart_without_a_heartbeat() {
 }
 
 #[test]
-fn a_java_consumer_traces_its_messages() {
+fn java_consumer_publishes_message_traces() {
     const TRACES: &str = "RMQ_SYS_TRACE_TOPIC";
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
@@ -67,10 +67,10 @@ fn a_java_consumer_traces_its_messages() {
 }
 
 #[test]
-fn the_stock_tool_lists_and_deletes_groups() {
+fn admin_tool_lists_and_deletes_groups() {
     let weir = Home::new().start();
     let name_server = weir.rocketmq.unwrap().to_string();
-    // The batch is one of those that RocketMQ's example cuts at a megabyte.
+    // A batch of the size that RocketMQ's example produces when it splits at 1 MB.
     let batch: Vec<String> =
         (0..10_000).map(|n| format!("{}\tx", if n == 0 { "first" } else { "other" })).collect();
     let Some(_) = produce(&weir, "5.4.0", "T", "batch", &batch) else { return };

@@ -1,4 +1,4 @@
-//! Memory limits for RocketMQ clients, of the embedded broker and of a gateway in front of another weir.
+//! Memory limits for RocketMQ clients, on the embedded broker and on a gateway in front of another weir.
 
 use std::net::SocketAddr;
 
@@ -14,7 +14,7 @@ fn home() -> Home {
     Home::new().patient_with(CLASS).set("storage.sync=false").set("limits.all-deliveries=32MiB")
 }
 
-/// Runs `check` with the broker, and then with a gateway, each with the address at which clients reach it.
+/// Runs `check` against the broker and then against a gateway, passing the client-facing address of each.
 fn check_both(fill: impl Fn(&mut Remoting), check: impl Fn(&Weir, SocketAddr)) {
     let broker = home().start();
     let address = broker.rocketmq.unwrap();
@@ -34,11 +34,11 @@ fn check_growth(weir: &Weir, mebibytes: usize, work: impl FnOnce()) {
     let before = weir.most_resident();
     work();
     let grown = (weir.most_resident() - before) as usize / MIB;
-    assert!(grown < mebibytes, "its peak memory has grown by {grown} MiB");
+    assert!(grown < mebibytes, "peak memory grew by {grown} MiB");
 }
 
 #[test]
-fn a_pull_decompresses_a_bounded_number_of_bytes() {
+fn pull_limits_decompressed_bytes() {
     const MESSAGES: i64 = 100;
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let fill = |connection: &mut Remoting| {
@@ -76,12 +76,12 @@ fn a_pull_decompresses_a_bounded_number_of_bytes() {
                 assert_eq!(received, expected, "{group}");
             }
         });
-        assert_eq!(dead_letters(), before + 1, "a message that a filter cannot read is not dropped");
+        assert_eq!(dead_letters(), before + 1, "a message that a filter cannot read should be dead-lettered");
     });
 }
 
 #[test]
-fn clients_that_do_not_read_are_closed_before_they_starve_others() {
+fn stalled_clients_are_closed_before_starving_others() {
     let fill = |connection: &mut Remoting| {
         for _ in 0..3 {
             assert_eq!(connection.ask(310, &sending("T", "a", "1"), &vec![7; 4 * MIB]).code, 0);
@@ -98,7 +98,7 @@ fn clients_that_do_not_read_are_closed_before_they_starve_others() {
                 }
             }
             for offset in (0..3).cycle().take(12) {
-                // A gateway gives up a pull after ten seconds, and a client repeats it.
+                // A gateway times out a pull after ten seconds, and the client retries it.
                 let pulled = weir_tests::wait::until("a message", || {
                     let pulled = reader.ask(11, &with(pulling("T", offset), &json!({ "sysFlag": 8 })), b"");
                     if pulled.code == 0 { Ok(pulled) } else { Err(pulled.remark) }
@@ -110,7 +110,7 @@ fn clients_that_do_not_read_are_closed_before_they_starve_others() {
 }
 
 #[test]
-fn requests_are_bounded_in_total_and_leave_no_buffers() {
+fn request_memory_is_bounded_and_buffers_are_released() {
     let fill =
         |connection: &mut Remoting| assert_eq!(connection.ask(310, &sending("T", "a", "1"), b"x").code, 0);
     check_both(fill, |weir, address| {
@@ -121,16 +121,16 @@ fn requests_are_bounded_in_total_and_leave_no_buffers() {
                 connection.write(&request);
                 assert_eq!(connection.answer(1).code, 3);
             }
-            // They announce more than the total, and stop.
+            // These connections together announce more than the total limit, then stall.
             idle[..30].iter_mut().for_each(|connection| connection.write(&request[..20_000]));
-            // The ids of this batch make a header of 660 KB.
+            // The message IDs of this batch produce a 660 KB response header.
             let (batch, records) =
                 (with(sending("T", "a", "1"), &json!({ "m": true })), record(b"", "").repeat(20_000));
             let mut producer = Remoting::connect(address);
             assert_eq!(producer.ask(320, &batch, &records).fields["msgId"].split(',').count(), 20_000);
             weir_tests::wait::until("a stalled connection to be closed", || {
                 match weir.metric("weir_rocketmq_protocol_errors_total") {
-                    0 => Err("none is"),
+                    0 => Err("none was closed"),
                     _ => Ok(()),
                 }
             });

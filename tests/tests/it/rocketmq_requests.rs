@@ -1,4 +1,5 @@
-//! RocketMQ requests by hand: every field takes effect or is refused, and every accepted message can be delivered.
+//! Raw RocketMQ requests. Every field either takes effect or is rejected, and every accepted message can be
+//! delivered.
 
 use serde_json::{Value, json};
 use weir_tests::rocketmq::{
@@ -50,7 +51,7 @@ fn commit(group: &str, topic: &str, offset: i64) -> Value {
 }
 
 #[test]
-fn what_cannot_take_effect_is_refused() {
+fn unsupported_field_values_are_rejected() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     let topic =
@@ -161,9 +162,9 @@ fn optional_fields_take_effect() {
     let group = json!({ "consumerGroup": "G" });
     assert_eq!(ok(&mut connection, 203, &group, b"").json()["consumeType"], "CONSUME_ACTIVELY");
     connection.send(307, &with(group.clone(), &json!({ "clientId": "c", "jstackEnable": true })), b"");
-    let asked = until("the member to be asked", || {
+    let asked = until("the member to receive the query", || {
         member.ask(38, &group, b"");
-        member.told.iter().find(|request| request.code == 307).cloned().ok_or("it is not")
+        member.told.iter().find(|request| request.code == 307).cloned().ok_or("no query yet")
     });
     assert_eq!(asked.fields["jstackEnable"], "true");
 }
@@ -225,7 +226,7 @@ fn accepted_messages_are_delivered() {
 }
 
 #[test]
-fn a_subscription_outlives_its_connection_and_a_restart() {
+fn subscription_survives_disconnect_and_restart() {
     let pulled = |connection: &mut Remoting, version: i64| {
         let response = connection.ask(
             PULL,
@@ -238,24 +239,25 @@ fn a_subscription_outlives_its_connection_and_a_restart() {
     let mut connection = connect(&weir);
     fill(&mut connection, "T", 5);
     ok(&mut connect(&weir), 34, &json!({}), &heartbeat("old", &["G"], "n > 2", 10));
-    until("the member to be gone", || match connection.ask(38, &json!({ "consumerGroup": "G" }), b"").code {
-        0 => Err("it is there"),
+    until("the member to leave", || match connection.ask(38, &json!({ "consumerGroup": "G" }), b"").code {
+        0 => Err("still connected"),
         _ => Ok(()),
     });
     assert_eq!(pulled(&mut connection, 10), (0, "34".to_owned()));
     let weir = weir.kill().start();
     let mut connection = connect(&weir);
     assert_eq!(pulled(&mut connection, 10), (0, "34".to_owned()));
-    // A new first member decides, although its clock is behind. When it unregisters, nothing is left.
+    // The subscription of a new first member applies even though its version is older. When it unregisters,
+    // the subscription is removed.
     ok(&mut connection, 34, &json!({}), &heartbeat("new", &["G"], "n < 2", 5));
     assert_eq!(pulled(&mut connection, 5), (0, "01".to_owned()));
     ok(&mut connection, 35, &json!({ "clientID": "new", "consumerGroup": "G" }), b"");
     assert_eq!(pulled(&mut connect(&weir.kill().start()), 5).0, 24);
 }
 
-/// After any other response a client would pull again at once, on a connection that is being closed.
+/// After any other response, a client would immediately pull again on a connection that is closing.
 #[test]
-fn a_stop_refuses_waiting_pulls() {
+fn shutdown_rejects_suspended_pulls() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     fill(&mut connection, "T", 1);
@@ -270,7 +272,7 @@ fn a_stop_refuses_waiting_pulls() {
 }
 
 #[test]
-fn a_deleted_group_loses_its_classes_and_on_request_its_offsets() {
+fn group_deletion_removes_classes_and_optionally_offsets() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     let groups =
@@ -301,7 +303,7 @@ fn a_deleted_group_loses_its_classes_and_on_request_its_offsets() {
 }
 
 #[test]
-fn the_dashboard_gets_real_answers() {
+fn dashboard_requests_return_real_data() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     fill(&mut connection, "T", 5);

@@ -18,7 +18,7 @@ fn why(weir: &Weir, topic: &str, id: &str, group: &str) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// Opens a trace; the function returns its next decision.
+/// Opens a trace and returns a function that yields its next decision.
 fn trace(weir: &Weir, query: &str) -> impl FnMut() -> Value + use<> {
     let stream = http::send_head(weir.admin, "GET", &format!("/weir/v1/filter/trace?{query}"), &[]).unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
@@ -29,7 +29,7 @@ fn trace(weir: &Weir, query: &str) -> impl FnMut() -> Value + use<> {
     }
 }
 
-/// Sends a message with these properties, and returns its id.
+/// Sends a message with these properties and returns its ID.
 fn send(connection: &mut Remoting, properties: &str) -> String {
     let fields =
         with(sending("T", "a", "x"), &json!({ "i": properties.replace('=', "\u{1}").replace(',', "\u{2}") }));
@@ -42,7 +42,7 @@ fn register(connection: &mut Remoting, source: &str) {
 }
 
 #[test]
-fn the_verdicts_of_a_class_filter_are_traced_and_explained() {
+fn class_filter_verdicts_are_traced_and_explained() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let home = Home::new().patient_with(CLASS).set("broker.quarantine-after=2");
     let weir = home.set("rocketmq.delay-levels=10ms 1h").start();
@@ -70,7 +70,7 @@ fn the_verdicts_of_a_class_filter_are_traced_and_explained() {
         let traced = traced.iter().find(|traced| traced["id"] == *id).unwrap();
         assert_eq!((&traced["topic"], &traced["outcome"]), (&json!("T"), &json!(outcome)));
         let why = until(state, || {
-            Some(why(&weir, "T", id, "G")).filter(|why| why["state"] == state).ok_or("another")
+            Some(why(&weir, "T", id, "G")).filter(|why| why["state"] == state).ok_or("in another state")
         });
         assert_eq!(why["decisions"][0]["outcome"], outcome, "{why}");
         assert_eq!(why["again"]["decision"]["outcome"], outcome, "{why}");
@@ -95,7 +95,7 @@ fn the_verdicts_of_a_class_filter_are_traced_and_explained() {
 }
 
 #[test]
-fn a_message_is_explained_by_the_id_that_a_stock_producer_gave_it() {
+fn message_is_explained_by_producer_assigned_id() {
     let weir = Home::new().start();
     let Some(sent) = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", "x", "-c", "other"]) else { return };
     let Some(_consumer) = consume(&weir, "5.4.0", &["T", "G", "TAG", "wanted"]) else { return };
@@ -106,7 +106,7 @@ fn a_message_is_explained_by_the_id_that_a_stock_producer_gave_it() {
 }
 
 #[test]
-fn a_gateway_traces_its_verdicts() {
+fn gateway_traces_its_verdicts() {
     let broker = Home::new().start();
     let mut producer = Remoting::connect(broker.rocketmq.unwrap());
     let ids = ["n=1", "n=2"].map(|properties| send(&mut producer, properties));

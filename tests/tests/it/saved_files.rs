@@ -1,4 +1,5 @@
-//! Files as editors and shells save them give the same result, or an error that names the cause.
+//! Input files in the encodings that editors and shells produce. Each gives the same result, or an error that
+//! names the cause.
 
 use std::process::Output;
 
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 use weir_tests::python;
 use weir_tests::weir::{Home, Weir};
 
-/// The text as it is, then with a byte order mark, CRLF and blank lines, in UTF-8 and in UTF-16.
+/// Returns the text unchanged, and with a byte order mark, CRLF and blank lines in both UTF-16 and UTF-8.
 fn variants(text: &str) -> [Vec<u8>; 3] {
     let windows = format!("\u{feff}\n{text}\n \n").replace('\n', "\r\n");
     [text.into(), windows.encode_utf16().flat_map(u16::to_le_bytes).collect(), windows.into()]
@@ -30,7 +31,7 @@ const BIND: &[&str] = &["filter", "bind", "--topic", "bound", "weir.Sql92", "--c
 const PRODUCE: &[&str] = &["produce", "lines", "--json", "--file"];
 
 #[test]
-fn configurations_are_read_in_every_form() {
+fn config_files_are_read_in_every_encoding() {
     let weir = Home::new().start();
     for bytes in variants("[offload]\ncache = '1.5GB'\n") {
         let printed: Value = serde_json::from_slice(&succeeded(with_file(&weir, PRINT, &bytes))).unwrap();
@@ -57,7 +58,7 @@ fn configurations_are_read_in_every_form() {
 }
 
 #[test]
-fn produce_sends_what_was_typed() {
+fn produce_preserves_payloads_from_file() {
     let weir = Home::new().start();
     let Some(consumer) = python::start("consume.py", &[&weir.service_url(), "lines", "s"]) else { return };
     assert_eq!(consumer.json()["subscribed"], true);

@@ -1,4 +1,5 @@
-//! Schemas as stock clients rely on them: registered, checked, found again by version, also after a restart.
+//! Schemas with stock clients: registration, compatibility checks and lookup by version, including after a
+//! restart.
 
 use serde_json::{Value, json};
 use weir_tests::stock::{self, Refused, Session};
@@ -10,7 +11,7 @@ const TOPIC: &str = "persistent://public/default/typed";
 #[track_caller]
 fn ask(client: &mut Session, line: &str) -> String {
     let answer = client.ask(line).unwrap_or_else(|refused| panic!("{line:?}: {refused:?}"));
-    answer.expect("it says something")["said"].clone()
+    answer.expect("the driver replies")["said"].clone()
 }
 
 #[track_caller]
@@ -20,7 +21,7 @@ fn refuses(client: &mut Session, line: &str) {
 }
 
 #[test]
-fn consumers_read_each_message_by_the_schema_it_was_sent_with() {
+fn consumer_decodes_each_message_with_its_schema_version() {
     let weir = Home::new().start();
     let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
     ask(&mut client, &format!("send\t{TOPIC}\tnumber\t1"));
@@ -32,8 +33,8 @@ fn consumers_read_each_message_by_the_schema_it_was_sent_with() {
     drop(client);
 
     let weir = weir.kill().start();
-    let mut client = stock::schemas(&weir.service_url()).expect("it was there before");
-    // Asks which schema the topic has, and writes by that.
+    let mut client = stock::schemas(&weir.service_url()).expect("the client started before");
+    // This producer fetches the topic's schema and writes with it.
     ask(&mut client, &format!("bytes\t{TOPIC}\t4"));
     refuses(&mut client, &format!("send\t{TOPIC}\ttext\t5"));
     let read = ask(&mut client, &format!("read\t{TOPIC}\t4"));
@@ -46,7 +47,7 @@ fn consumers_read_each_message_by_the_schema_it_was_sent_with() {
 }
 
 #[test]
-fn whoever_looks_on_keeps_no_schema_out() {
+fn schemaless_cli_consumer_does_not_block_schema_registration() {
     let weir = Home::new().start();
     let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
     let looking_on = weir.start_command(&["consume", TOPIC, "-s", "s"]);
@@ -60,7 +61,7 @@ fn whoever_looks_on_keeps_no_schema_out() {
 }
 
 #[test]
-fn kinds_of_schemas_arrive_as_they_were_sent() {
+fn each_schema_type_round_trips() {
     let weir = Home::new().start();
     let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
     let version = "0000000000000000";
@@ -72,7 +73,7 @@ fn kinds_of_schemas_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn the_admin_client_uploads_compares_and_deletes_them() {
+fn admin_client_uploads_compares_and_deletes_schemas() {
     let weir = Home::new().start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut call = |line: &str| {
@@ -106,7 +107,7 @@ fn the_admin_client_uploads_compares_and_deletes_them() {
 }
 
 #[test]
-fn a_go_consumer_decodes_what_a_producer_of_plain_bytes_sent() {
+fn go_consumer_decodes_bytes_schema_messages() {
     let weir = Home::new().start();
     let Some(mut go) = stock::Client::Go.start(&weir.service_url()) else { return };
     for line in [

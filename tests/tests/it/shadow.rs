@@ -1,5 +1,5 @@
-//! A candidate judges beside the version in force: it changes nothing, whatever it does, and what differs is told
-//! by name.
+//! Shadow mode. A candidate evaluates the same messages as the active version without affecting delivery,
+//! whatever it does, and each differing verdict is reported with its message ID.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use weir_tests::weir::{Home, Weir};
 const SWAP: &str = "demo.Swap";
 const MISBEHAVING: &str = "demo.Misbehaving";
 
-/// The two versions of the class that the tests go between; `None` without them or the stock client.
+/// Returns the two versions of the class, or `None` if they or the stock client are missing.
 fn versions() -> Option<(Vec<u8>, Vec<u8>)> {
     python::interpreter()?;
     Some((artifacts::read("odd", Form::Component)?, artifacts::read("even", Form::Component)?))
 }
 
-/// A weir whose candidates judge all that they can.
+/// Starts weir with no CPU throttling of candidates.
 fn start() -> Weir {
     Home::new().set("plugins.shadow-share=100%").start()
 }
@@ -42,7 +42,7 @@ fn diff(weir: &Weir, class: &str) -> Value {
     weir.get(&format!("/weir/v1/extensions/{class}/diff"))
 }
 
-/// How the candidate compares once it has judged so many messages.
+/// Waits until the candidate has evaluated `messages` messages and returns the comparison.
 #[track_caller]
 fn diff_of(weir: &Weir, class: &str, messages: usize) -> Value {
     wait::until(&format!("{messages} messages to be compared"), || match diff(weir, class) {
@@ -51,7 +51,7 @@ fn diff_of(weir: &Weir, class: &str, messages: usize) -> Value {
     })
 }
 
-/// What was said differently, by both words.
+/// Returns the number of differing messages for each pair of active and candidate verdicts.
 fn differences(diff: &Value) -> BTreeMap<(String, String), u64> {
     let text = |of: &Value| of.as_str().unwrap().to_owned();
     let all = diff["differences"].as_array().unwrap().iter();
@@ -60,13 +60,13 @@ fn differences(diff: &Value) -> BTreeMap<(String, String), u64> {
     all.map(of).collect()
 }
 
-/// A message's id, as it is told.
+/// Formats a driver's message ID as weir reports it.
 pub(crate) fn id(place: &Value) -> String {
     let [ledger, entry, index] = [0, 1, 2].map(|at| place[at].as_i64().unwrap());
     if index < 0 { format!("{ledger}:{entry}:-1") } else { format!("{ledger}:{entry}:-1:{index}") }
 }
 
-/// A producer and a subscription of the stock client, with the class between them.
+/// A stock producer and consumer on a subscription that is bound to the class.
 struct Traffic {
     producer: Script,
     consumer: Script,
@@ -78,13 +78,13 @@ impl Traffic {
         let topic = format!("persistent://public/default/{topic}");
         weir.bind(&topic, "s", class, &Value::Null, "withhold");
         let url = weir.service_url();
-        let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("was asked for before");
+        let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", batch]);
-        Self { producer: producer.expect("was asked for before"), consumer, sent: 0 }
+        Self { producer: producer.expect("the interpreter was checked earlier"), consumer, sent: 0 }
     }
 
-    /// Publishes messages and gives back their ids, in order.
+    /// Publishes messages and returns their IDs in order.
     fn send(&mut self, properties: impl IntoIterator<Item = Value>) -> Vec<String> {
         let first = self.sent;
         for properties in properties {
@@ -98,7 +98,7 @@ impl Traffic {
         said.iter().map(|said| id(&said["id"])).collect()
     }
 
-    /// All that arrived, up to the end.
+    /// Stops both clients and returns all received numbers.
     fn arrived(self) -> Vec<usize> {
         assert_eq!(self.producer.rest(), Vec::<Value>::new());
         let received = self.consumer.rest();
@@ -110,7 +110,7 @@ fn number(n: usize) -> Value {
     json!({ "n": n.to_string() })
 }
 
-/// What the subscription counted.
+/// Returns the subscription's filter counters and backlog.
 fn counted(weir: &Weir, topic: &str) -> Value {
     let subscription = &weir.stats(&format!("public/default/{topic}"))["subscriptions"]["s"];
     let of = |name: &str| (name.to_owned(), subscription[name].clone());
@@ -131,12 +131,12 @@ fn counted(weir: &Weir, topic: &str) -> Value {
 }
 
 #[test]
-fn a_candidate_changes_nothing_and_its_differences_are_named() {
+fn candidate_has_no_effect_and_differences_are_reported() {
     const MESSAGES: usize = 60;
     let Some((odd, even)) = versions() else { return };
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
-    // The same traffic without a candidate is what it is compared with.
+    // The baseline is the same traffic without a candidate.
     let mut expected = Value::Null;
     for topic in ["alone", "beside"] {
         if topic == "beside" {
@@ -152,7 +152,7 @@ fn a_candidate_changes_nothing_and_its_differences_are_named() {
             expected = counted;
             continue;
         }
-        assert_eq!(counted, expected, "every counter is as without a candidate");
+        assert_eq!(counted, expected, "the counters should match the baseline");
         let diff = diff_of(&weir, SWAP, MESSAGES);
         assert_eq!(
             (&diff["agreements"], &diff["skipped"], &diff["unreached"]),
@@ -167,7 +167,7 @@ fn a_candidate_changes_nothing_and_its_differences_are_named() {
             last.iter().map(|one| (one["id"].as_str().unwrap(), one["in-force"].as_str().unwrap())).collect();
         let said = |n: usize| if n % 2 == 1 { "accept" } else { "reject" };
         let all: Vec<(&str, &str)> = ids.iter().enumerate().map(|(n, id)| (id.as_str(), said(n))).collect();
-        assert_eq!(named, all, "each with its place in its batch");
+        assert_eq!(named, all, "each difference should include its batch index");
         assert_eq!(last[0]["topic"], "persistent://public/default/beside");
         assert_eq!(last[0]["subscription"], "s");
         for of in ["in-force-cost", "candidate-cost"] {
@@ -195,7 +195,7 @@ fn a_candidate_changes_nothing_and_its_differences_are_named() {
 }
 
 #[test]
-fn whatever_a_candidate_does_is_told_and_harms_nobody() {
+fn candidate_failures_are_reported_and_harmless() {
     let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
     if python::interpreter().is_none() {
         return;
@@ -220,7 +220,7 @@ fn whatever_a_candidate_does_is_told_and_harms_nobody() {
     let mut traffic = Traffic::start(&weir, "hostile", MISBEHAVING, "1");
     let mut expected = Vec::new();
     for (n, (act, said)) in acts.iter().enumerate() {
-        // One after the other: what comes with others that break may not be reached.
+        // Send one at a time, since a message that shares a batch with failing ones may not be evaluated.
         let ids = traffic.send([json!({ "do": act, "ms": "7" })]);
         diff_of(&weir, MISBEHAVING, n + 1);
         if let Some(said) = said {
@@ -252,7 +252,7 @@ fn whatever_a_candidate_does_is_told_and_harms_nobody() {
 }
 
 #[test]
-fn a_candidate_that_breaks_on_everything_stops_by_itself() {
+fn always_failing_candidate_is_stopped() {
     let Some((odd, _)) = versions() else { return };
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
@@ -277,10 +277,10 @@ fn a_candidate_that_breaks_on_everything_stops_by_itself() {
         assert!(command(&weir, &["extension", "list"], 0).contains("is stopped: it gave no verdict"));
         assert!(
             weir.log().iter().any(|line| line.contains("WARN") && line.contains("candidate stopped")),
-            "it is in the log"
+            "the stop should be logged"
         );
     }
-    // What is in force has not noticed.
+    // The active version is unaffected.
     let sent = traffic.sent;
     weir.wait_for_backlog("public/default/stops", "s", 0);
     assert_eq!(traffic.arrived(), (0..sent).filter(|n| n % 2 == 1).collect::<Vec<_>>());
@@ -295,7 +295,7 @@ fn a_candidate_that_breaks_on_everything_stops_by_itself() {
 }
 
 #[test]
-fn a_restart_keeps_the_candidate_a_candidate() {
+fn candidate_stays_candidate_after_restart() {
     let Some((odd, even)) = versions() else { return };
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
@@ -315,12 +315,12 @@ fn a_restart_keeps_the_candidate_a_candidate() {
     let weir = weir.kill().start();
     let extension = weir.extension(SWAP).unwrap();
     assert_eq!((&extension["candidate"], weir.in_force(SWAP)), (&Value::Null, Some(artifacts::crc32(&odd))));
-    assert_eq!(put_candidate(&weir, SWAP, &odd).status, 409, "it is in force");
+    assert_eq!(put_candidate(&weir, SWAP, &odd).status, 409, "the active artifact should be rejected as a candidate");
     assert_eq!(put_candidate(&weir, SWAP, &even).status, 201);
 }
 
 #[test]
-fn a_promotion_under_traffic_has_each_message_judged_by_one_version() {
+fn promotion_under_traffic_evaluates_each_message_once() {
     let Some((odd, even)) = versions() else { return };
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
@@ -341,13 +341,14 @@ fn a_promotion_under_traffic_has_each_message_judged_by_one_version() {
     let sent = traffic.sent;
     weir.wait_for_backlog("public/default/promoted", "s", 0);
     let counted = counted(&weir, "promoted");
-    assert_eq!(counted["filterProcessedMsgCount"], json!(sent), "each was judged once");
+    assert_eq!(counted["filterProcessedMsgCount"], json!(sent), "each message should be evaluated once");
     let arrived = traffic.arrived();
-    // What the last one let through tells nothing of the next message, which the other may have rejected.
+    // The deliveries do not identify the exact swap point, because the next message may have been filtered
+    // out by either version.
     let by_both = |swap| (0..sent).filter(|n| n % 2 == usize::from(*n < swap)).collect::<Vec<_>>();
     assert!(
         (1..sent).any(|swap| by_both(swap) == arrived),
-        "up to some message by the one, from then on by the other: {arrived:?}"
+        "expected one version up to some message and the other after it: {arrived:?}"
     );
     let extension = weir.extension(SWAP).unwrap();
     assert_eq!(extension["crc32"], json!(artifacts::crc32(&even)));
@@ -360,7 +361,7 @@ fn a_promotion_under_traffic_has_each_message_judged_by_one_version() {
 }
 
 #[test]
-fn what_may_not_judge_beside_is_refused() {
+fn invalid_candidates_are_rejected() {
     let Some((odd, even)) = versions() else { return };
     let Some(native) = artifacts::read("even", Form::Native) else { return };
     let weir = start();

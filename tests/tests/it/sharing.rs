@@ -1,4 +1,4 @@
-//! Failover and key-shared subscriptions, as the stock client uses them.
+//! Failover, shared and key-shared subscriptions with stock clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use weir_tests::stock::Client;
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
-/// Publishes numbers, each with its last digit as key and, if it is odd, a delay that is late.
+/// Publishes numbers with their last digit as the key. Odd numbers get a delay that the filter considers
+/// late.
 fn publish(weir: &Weir, numbers: std::ops::Range<u64>, arguments: &[&str]) {
     let url = weir.service_url();
     let mut script = python::start("produce.py", &[&[&url[..], "t"], arguments].concat()).unwrap();
@@ -24,7 +25,7 @@ fn publish(weir: &Weir, numbers: std::ops::Range<u64>, arguments: &[&str]) {
     script.rest();
 }
 
-/// Starts a consumer, and waits until it has subscribed.
+/// Starts a consumer and waits until it has subscribed.
 fn consumer(weir: &Weir, kind: &str, arguments: &[&str]) -> Script {
     let url = weir.service_url();
     let script =
@@ -38,7 +39,7 @@ fn number(message: &Value) -> u64 {
 }
 
 #[test]
-fn the_next_consumer_goes_on_where_one_has_ended() {
+fn failover_consumer_takes_over_unacked_messages() {
     if python::interpreter().is_none() {
         return;
     }
@@ -49,7 +50,7 @@ fn the_next_consumer_goes_on_where_one_has_ended() {
     for n in 0..20 {
         assert_eq!(number(&first.json()), n);
     }
-    assert!(second.so_far().is_empty(), "one consumer gets everything");
+    assert!(second.so_far().is_empty(), "only the active consumer should receive messages");
     drop(first);
     let got: Vec<u64> = second.rest().iter().map(number).collect();
     assert_eq!(got, (0..20).collect::<Vec<_>>());
@@ -57,7 +58,7 @@ fn the_next_consumer_goes_on_where_one_has_ended() {
 }
 
 #[test]
-fn a_delayed_message_comes_in_its_time() {
+fn delayed_message_is_delivered_when_due() {
     if python::interpreter().is_none() {
         return;
     }
@@ -72,7 +73,8 @@ fn a_delayed_message_comes_in_its_time() {
     assert!(sent.elapsed() >= Duration::from_secs(2), "{:?}", sent.elapsed());
 }
 
-/// Two consumers share what a filter lets through, and a third comes later: each key is at one of them, in order.
+/// Two consumers share the filtered messages, and a third joins later. Each key goes to one consumer at a
+/// time, in order.
 #[track_caller]
 fn check_keys(arguments: &[&str]) {
     let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
@@ -111,18 +113,19 @@ fn check_keys(arguments: &[&str]) {
             owners.entry((n < 500, n % 10)).or_default().insert(consumer);
         }
     }
-    assert_eq!(of_key.keys().copied().collect::<Vec<_>>(), [1, 3, 5, 7, 9], "what is late");
+    assert_eq!(of_key.keys().copied().collect::<Vec<_>>(), [1, 3, 5, 7, 9], "only the keys of late messages should arrive");
     for (key, mut numbers) in of_key {
-        // A key that moved to the third consumer has its first half at another one.
+        // If a key moved to the third consumer, its first half went to another one.
         numbers.sort_by_key(|n| *n >= 500);
         assert_eq!(numbers, (0..1000).filter(|n| n % 10 == key).collect::<Vec<_>>(), "key {key}");
     }
     assert!(owners.values().all(|consumers| consumers.len() == 1), "{owners:?}");
 }
 
-/// Each lies in four entries; two producers send at the same time, and two consumers share what a filter lets through.
+/// Each message spans four chunks. Two producers send concurrently, and two consumers share the filtered
+/// messages.
 #[test]
-fn a_message_in_chunks_is_judged_and_delivered_as_one() {
+fn chunked_message_is_filtered_and_delivered_as_one() {
     const MESSAGES: usize = 20;
     const TOPIC: &str = "persistent://public/default/t";
     let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
@@ -146,7 +149,7 @@ fn a_message_in_chunks_is_judged_and_delivered_as_one() {
     ask("flush\tas=p");
     ask("flush\tas=q");
     let mut got: [Vec<usize>; 2] = [Vec::new(), Vec::new()];
-    wait::until("all that are late", || {
+    wait::until("all late messages", || {
         for (consumer, got) in consumers.iter().zip(&mut got) {
             while let Some(message) = ask(&format!("receive\tas={consumer}\twithin=100")) {
                 let payload = &message["payload"];
@@ -159,21 +162,21 @@ fn a_message_in_chunks_is_judged_and_delivered_as_one() {
         let all = got.concat().len();
         if all == MESSAGES / 2 { Ok(()) } else { Err(all) }
     });
-    assert!(got.iter().all(|got| !got.is_empty()), "they share: {got:?}");
+    assert!(got.iter().all(|got| !got.is_empty()), "both consumers should receive messages: {got:?}");
     let mut all = got.concat();
     all.sort_unstable();
     assert_eq!(all, (0..MESSAGES).filter(|n| n % 4 < 2).collect::<Vec<_>>());
     weir.wait_for_backlog("public/default/t", "s", 0);
     let stats = weir.stats("public/default/t")["subscriptions"]["s"].clone();
-    assert_eq!(stats["filterProcessedMsgCount"], MESSAGES, "a message counts once: {stats}");
+    assert_eq!(stats["filterProcessedMsgCount"], MESSAGES, "each chunked message should count once: {stats}");
 }
 
 #[test]
-fn a_key_is_at_one_consumer_and_in_order() {
+fn key_shared_keeps_each_key_ordered_on_one_consumer() {
     check_keys(&["--batch", "1"]);
 }
 
 #[test]
-fn batches_of_one_key_are_shared_by_it() {
+fn key_shared_routes_key_based_batches() {
     check_keys(&["--batch", "50", "--by-key"]);
 }

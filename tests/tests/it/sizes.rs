@@ -1,4 +1,4 @@
-//! Messages as large as a stock client takes them, and larger ones in chunks.
+//! Messages up to a stock client's size limit, and larger ones sent in chunks.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, entry_of, error, kind};
@@ -7,14 +7,14 @@ use weir_tests::stock::Client;
 use weir_tests::wait::PATIENCE;
 use weir_tests::weir::Home;
 
-/// The limit that weir tells its clients, by default.
+/// The default size limit that weir announces to clients.
 const MAX: i64 = 5 << 20;
 
 #[test]
-fn whatever_a_stock_client_lets_through_is_taken() {
+fn every_size_the_stock_client_allows_is_accepted() {
     let weir = Home::new().start();
-    // The client counts payload and metadata, and neither checksum nor frame: right below its limit an
-    // entry is larger than the limit is. A chunk is, always.
+    // The client counts the payload and metadata but not the checksum or frame. An entry just below its limit
+    // therefore exceeds the limit on the wire, as does every full chunk.
     let sizes = [MAX - 100, MAX - 40, MAX - 36, MAX - 33, MAX - 30, MAX - 25, MAX + 1];
     let sizes = sizes.map(|size| size.to_string());
     let mut arguments = vec![weir.service_url(), "persistent://public/default/large".to_owned()];
@@ -28,12 +28,12 @@ fn whatever_a_stock_client_lets_through_is_taken() {
     assert!(sent.len() >= 4 && sent.contains(&(12 << 20)), "{said:?}");
     assert_eq!(sent, received, "{said:?}");
     assert!(said.iter().filter(|line| line["received"].is_i64()).all(|line| line["same"] == json!(true)));
-    assert!(of("refused").contains(&(MAX + 1)), "the client knows the limit: {said:?}");
+    assert!(of("refused").contains(&(MAX + 1)), "the client should enforce the limit: {said:?}");
     assert_eq!(said.iter().filter(|line| line["failed"] != Value::Null).count(), 0);
 }
 
 #[test]
-fn the_largest_raw_send_that_is_stored_reaches_a_stock_consumer() {
+fn largest_stored_entry_reaches_stock_consumer() {
     const TOPIC: &str = "persistent://public/default/largest";
     const LIMIT: usize = 64 << 10;
     /// The largest frame that clients accept, less the overhead of a MESSAGE without an `ack_set`.
@@ -43,12 +43,12 @@ fn the_largest_raw_send_that_is_stored_reaches_a_stock_consumer() {
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     let metadata = || Fields::new().bytes(1, "p").int(2, 0).int(3, 1);
     let payload = vec![b'x'; LIMIT];
-    // The key brings the entry to this size.
+    // Pad the key so that the entry has the given size.
     let padded = |metadata: Fields, bytes: usize| {
         let with_key = |length| entry_of(metadata.clone().bytes(6, "k".repeat(length)), &payload);
         with_key(1000 + bytes - with_key(1000).len())
     };
-    // Each 64 messages of a batch take 11 bytes in an `ack_set`.
+    // An `ack_set` needs 11 bytes per 64 messages of a batch.
     for (entry, is_stored) in [
         (entry_of(metadata(), &vec![b'x'; LIMIT + 1]), false),
         (padded(metadata(), LARGEST - 10), false),

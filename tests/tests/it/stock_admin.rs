@@ -1,6 +1,7 @@
-//! The stock Java admin client. First what Pulsar's own end-to-end test of PIP-452 asserts
-//! (`CustomizedPulsarResourcesExtendedTest`): what a client's properties select is what the admin client lists and
-//! what a pattern consumer subscribes to.
+//! The stock Java admin client.
+//!
+//! The first test mirrors Pulsar's end-to-end test of PIP-452 (`CustomizedPulsarResourcesExtendedTest`): the
+//! client's properties determine both what the admin client lists and what a pattern consumer subscribes to.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ fn name(topic: &str) -> String {
     format!("persistent://public/default/{topic}")
 }
 
-/// The result of a call, of which the first argument is a topic's.
+/// Calls a `topics` method whose first argument is a topic, and returns the result.
 #[track_caller]
 fn on(admin: &mut Session, call: &str, topic: &str, more: &str) -> Value {
     result(admin, &format!("topics.{call}\t{}{more}", name(topic)))
@@ -26,14 +27,14 @@ fn result(admin: &mut Session, line: &str) -> Value {
     serde_json::from_str(&answer.expect("a call has a result")["result"]).expect("the result is JSON")
 }
 
-/// What the admin client lists for these properties.
+/// Returns the topics that the admin client lists for these properties.
 #[track_caller]
 fn listed(admin: &mut Session, properties: &Value) -> BTreeSet<String> {
     let line = format!("topics.getList\tpublic/default\t\"persistent\"\t{properties}");
     serde_json::from_value(result(admin, &line)).expect("names")
 }
 
-/// Topics on which somebody has subscribed.
+/// Returns the topics that have the subscription `s`.
 fn subscribed(admin: &mut Session, all: &BTreeSet<String>) -> BTreeSet<String> {
     let mut has =
         |topic: &String| result(admin, &format!("topics.getSubscriptions\t{topic}")) == json!(["s"]);
@@ -41,18 +42,18 @@ fn subscribed(admin: &mut Session, all: &BTreeSet<String>) -> BTreeSet<String> {
 }
 
 #[test]
-fn properties_select_what_is_listed_and_what_is_subscribed_to() {
+fn properties_select_listed_and_subscribed_topics() {
     let weir = Home::new().start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the admin client is there, too");
+        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let properties = json!({ "env": "prod", "region": "us-west" });
 
     for topic in ["test-topic", "test-topic2", "test-topic4"] {
         on(&mut admin, "createPartitionedTopic", topic, "\t3");
     }
     let topic3 = name("test-topic3-non-partitioned");
-    client.ask(&format!("produce\tas=producer\ttopic={topic3}")).expect("a producer makes its topic");
+    client.ask(&format!("produce\tas=producer\ttopic={topic3}")).expect("the producer auto-creates its topic");
     for topic in ["test-topic", "test-topic2", "test-topic3-non-partitioned"] {
         on(&mut admin, "updateProperties", topic, &format!("\t{properties}"));
     }
@@ -73,7 +74,7 @@ fn properties_select_what_is_listed_and_what_is_subscribed_to() {
     client.ask(&line).expect("a pattern consumer");
     assert_eq!(subscribed(&mut admin, &all), selected);
 
-    // What changes is listed at once, and consumed when the client looks again.
+    // A property change is listed immediately, and consumed after the client's next discovery.
     on(&mut admin, "updateProperties", "test-topic4", &format!("\t{properties}"));
     assert_eq!(listed(&mut admin, &properties), all);
     wait::until("all topics to be subscribed to", || match subscribed(&mut admin, &all) {
@@ -86,9 +87,9 @@ fn properties_select_what_is_listed_and_what_is_subscribed_to() {
     assert_eq!(missing, Err(Refused::Error(format!("404 Topic {} not found", name("missing")))));
 }
 
-/// Pulsar's own calls and names for filters, as its admin client makes and reads them.
+/// Pulsar's entry filter API and statistics names, used through its admin client.
 #[test]
-fn entry_filters_are_named_counted_and_tried_by_the_admin_client() {
+fn admin_client_sets_counts_and_analyzes_entry_filters() {
     const CLASS: &str = "demo.Misbehaving";
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=10s")).start();
@@ -110,7 +111,7 @@ fn entry_filters_are_named_counted_and_tried_by_the_admin_client() {
     assert_eq!(result(&mut admin, &of_topic(true)), named(CLASS));
     let both = format!("weir.Tag,{CLASS}");
     let set = |names: &str| format!("topicPolicies.setEntryFiltersPerTopic\t{t}\t{}", named(names));
-    // A built-in needs a configuration, and says so.
+    // Unknown and empty names are rejected, as is a built-in filter that needs a configuration.
     for (names, said) in [
         ("no.Such", "400 Entry filter 'no.Such' not found"),
         ("", "400 entryFilterNames can't be empty. To remove entry filters use the remove method."),
@@ -123,17 +124,17 @@ fn entry_filters_are_named_counted_and_tried_by_the_admin_client() {
     assert_eq!(result(&mut admin, get), Value::Null);
     assert_eq!(result(&mut admin, &of_topic(false)), named(CLASS));
 
-    // Both topics have the same messages; one of them is filtered.
+    // Both topics get the same messages, but only one is filtered.
     let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the admin client is there, too");
+        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     for topic in [&t, &u] {
         client.ask(&format!("produce\tas=p-{topic}\ttopic={topic}\tbatch=1")).expect("a producer");
         for act in ["accept", "reject", "reject", "reschedule"] {
             client
                 .ask(&format!("send\tas=p-{topic}\tpayload={act}\t.do={act}\t.ms=3600000"))
-                .expect("it sends");
+                .expect("the send succeeds");
         }
-        client.ask(&format!("flush\tas=p-{topic}")).expect("all is stored");
+        client.ask(&format!("flush\tas=p-{topic}")).expect("the flush succeeds");
     }
     let mut analysis = |topic: &str| {
         let found = result(&mut admin, &format!("topics.analyzeSubscriptionBacklog\t{topic}\ts\tnull"));
@@ -143,16 +144,16 @@ fn entry_filters_are_named_counted_and_tried_by_the_admin_client() {
         names.map(of)
     };
     assert_eq!((analysis(&t), analysis(&u)), ([1, 2, 1], [4, 0, 0]));
-    assert_eq!(weir.backlog("public/default/t", "s"), 4, "nothing was delivered or acknowledged");
+    assert_eq!(weir.backlog("public/default/t", "s"), 4, "the analysis should not deliver or acknowledge anything");
 
     client.ask(&format!("consume\tas=c\ttopic={t}\tsubscription=s")).expect("a consumer");
-    let received = client.ask("receive\tas=c\twithin=60000").expect("it receives").expect("a message");
+    let received = client.ask("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message");
     assert_eq!(received["payload"], "accept");
-    let counts = wait::until("all to be judged", || {
+    let counts = wait::until("all messages to be evaluated", || {
         let stats = result(&mut admin, &format!("topics.getStats\t{t}"));
         let one = &stats["subscriptions"]["s"];
         let counts = ["Processed", "Accepted", "Rejected", "Rescheduled"]
-            .map(|what| one[format!("filter{what}MsgCount")].as_u64().expect("the client knows it"));
+            .map(|what| one[format!("filter{what}MsgCount")].as_u64().expect("the client exposes the counter"));
         if counts[0] == 4 { Ok(counts) } else { Err(one.to_string()) }
     });
     assert_eq!(counts, [4, 1, 2, 1]);
@@ -166,22 +167,22 @@ fn entry_filters_are_named_counted_and_tried_by_the_admin_client() {
     assert_eq!(weir.get("/weir/v1/bindings"), json!([]));
 }
 
-/// What `pulsar-admin topics`, `subscriptions` and `brokers` look at and move.
+/// The inspection and cursor operations behind `pulsar-admin topics`, `subscriptions` and `brokers`.
 #[test]
-fn stored_messages_are_looked_at_and_subscriptions_moved() {
-    // What everybody is through with is deleted otherwise, before a subscription is set back to it.
+fn admin_client_inspects_messages_and_moves_cursors() {
+    // Without retention, acknowledged messages would be deleted before a cursor is reset to them.
     let keep = ["storage.retention-size=unlimited", "storage.retention-time=unlimited"];
     let weir = keep.into_iter().fold(Home::new(), Home::set).start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the admin client is there, too");
+        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let t = name("t");
     result(&mut admin, &format!("topics.createNonPartitionedTopic\t{t}"));
     result(&mut admin, &format!("topics.createSubscription\t{t}\ts\tearliest"));
     client.ask(&format!("produce\tas=p\ttopic={t}\tbatch=1\tcompression=zstd")).expect("a producer");
     for payload in ["one", "two", "three"] {
-        client.ask(&format!("send\tas=p\tpayload={payload}\t.n={payload}")).expect("it sends");
-        client.ask("flush\tas=p").expect("it is stored");
+        client.ask(&format!("send\tas=p\tpayload={payload}\t.n={payload}")).expect("the send succeeds");
+        client.ask("flush\tas=p").expect("the flush succeeds");
     }
     let payloads = |found: &Value| -> Vec<String> {
         let found = found.as_array().expect("messages").iter();
@@ -198,7 +199,7 @@ fn stored_messages_are_looked_at_and_subscriptions_moved() {
     let missing = admin.ask(&format!("topics.examineMessage\t{t}\tearliest\t9"));
     assert!(matches!(&missing, Err(Refused::Error(said)) if said.starts_with("404")), "{missing:?}");
 
-    // A subscription that is made at a message begins with it.
+    // A subscription created at a message ID starts with that message.
     let second = id(&peeked[1]["id"]);
     result(&mut admin, &format!("topics.createSubscription\t{t}\tlater\t{second}"));
     assert_eq!(weir.backlog("public/default/t", "later"), 2);
@@ -212,7 +213,7 @@ fn stored_messages_are_looked_at_and_subscriptions_moved() {
     result(&mut admin, &format!("topics.skipMessages\t{t}\ts\t2"));
     assert_eq!(backlog(), 1);
     result(&mut admin, &format!("topics.expireMessages\t{t}\ts\t3600"));
-    assert_eq!(backlog(), 1, "nothing is that old");
+    assert_eq!(backlog(), 1, "no message should be old enough to expire");
     result(&mut admin, &format!("topics.resetCursor\t{t}\ts\tlatest"));
     assert_eq!(backlog(), 0);
 
@@ -227,25 +228,25 @@ fn stored_messages_are_looked_at_and_subscriptions_moved() {
     result(&mut admin, "namespaces.unsubscribeNamespace\tpublic/default\ts");
     assert_eq!(result(&mut admin, &format!("topics.getSubscriptions\t{t}")), json!([]));
 
-    let said = json!({ "region": "west" });
-    result(&mut admin, &format!("topics.createSubscription\t{t}\twest\t{second}\tfalse\t{said}"));
+    let expected = json!({ "region": "west" });
+    result(&mut admin, &format!("topics.createSubscription\t{t}\twest\t{second}\tfalse\t{expected}"));
     let properties = format!("topics.getSubscriptionProperties\t{t}\twest");
-    assert_eq!(result(&mut admin, &properties), said);
-    let said = json!({ "region": "east" });
-    result(&mut admin, &format!("topics.updateSubscriptionProperties\t{t}\twest\t{said}"));
-    assert_eq!(result(&mut admin, &properties), said);
+    assert_eq!(result(&mut admin, &properties), expected);
+    let expected = json!({ "region": "east" });
+    result(&mut admin, &format!("topics.updateSubscriptionProperties\t{t}\twest\t{expected}"));
+    assert_eq!(result(&mut admin, &properties), expected);
 
-    // Clients come back to what is unloaded, and what they had is there.
+    // Clients reconnect after an unload, and no data is lost.
     client.ask(&format!("consume\tas=c\ttopic={t}\tsubscription=west")).expect("a consumer");
     for unload in [format!("topics.unload\t{t}"), "namespaces.unload\tpublic/default".to_owned()] {
         result(&mut admin, &unload);
-        client.ask("send\tas=p\tpayload=after").expect("it sends");
-        client.ask("flush\tas=p").expect("it is stored");
+        client.ask("send\tas=p\tpayload=after").expect("the send succeeds");
+        client.ask("flush\tas=p").expect("the flush succeeds");
     }
     let mut received = Vec::new();
     while received.iter().filter(|payload| *payload == "after").count() < 2 {
-        let message = client.ask("receive\tas=c\twithin=60000").expect("it is there").expect("in time");
-        client.ask(&format!("acknowledge\tas=c\tpayload={}", message["payload"])).expect("it was received");
+        let message = client.ask("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message arrives in time");
+        client.ask(&format!("acknowledge\tas=c\tpayload={}", message["payload"])).expect("the acknowledgement succeeds");
         received.push(message["payload"].clone());
     }
     assert!(received.contains(&"two".to_owned()), "{received:?}");
@@ -253,7 +254,7 @@ fn stored_messages_are_looked_at_and_subscriptions_moved() {
     let address = weir.admin.to_string();
     assert_eq!(result(&mut admin, "brokers.getActiveBrokers"), json!([address]));
     assert_eq!(result(&mut admin, "brokers.getLeaderBroker")["serviceUrl"], format!("http://{address}"));
-    // What weir does not have is said so that clients understand it.
+    // Unsupported features get responses that the client understands.
     assert_eq!(result(&mut admin, "namespaces.getPublishRate\tpublic/default"), Value::Null);
     let terminated = admin.ask(&format!("topics.terminateTopic\t{t}"));
     assert!(
@@ -262,9 +263,10 @@ fn stored_messages_are_looked_at_and_subscriptions_moved() {
     );
 }
 
-/// What is acknowledged is kept as long as a name space says, or the topic, and goes when somebody wants it to.
+/// Acknowledged messages are retained according to the namespace or topic policy, and can be deleted on
+/// request.
 #[test]
-fn retention_is_said_and_topics_are_trimmed_and_truncated() {
+fn retention_policies_trim_and_truncate_work() {
     let weir = Home::new()
         .set("storage.max-entries-per-ledger=1")
         .set("storage.min-ledger-age=0s")
@@ -272,7 +274,7 @@ fn retention_is_said_and_topics_are_trimmed_and_truncated() {
         .start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the admin client is there, too");
+        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let t = name("t");
     let kept = |minutes: i32, megabytes: i64| json!({ "retentionTimeInMinutes": minutes, "retentionSizeInMB": megabytes });
     let (get, remove) =
@@ -286,21 +288,21 @@ fn retention_is_said_and_topics_are_trimmed_and_truncated() {
     client.ask(&format!("produce\tas=p\ttopic={t}\tbatch=1")).expect("a producer");
     let mut send = |n: usize| {
         for _ in 0..n {
-            client.ask("send\tas=p\tpayload=x").expect("it sends");
-            client.ask("flush\tas=p").expect("it is stored");
+            client.ask("send\tas=p\tpayload=x").expect("the send succeeds");
+            client.ask("flush\tas=p").expect("the flush succeeds");
         }
     };
     send(3);
     result(&mut admin, &format!("topics.createSubscription\t{t}\ts\tlatest"));
     result(&mut admin, &format!("topics.trimTopic\t{t}"));
-    assert_eq!(entries(), 3, "its name space keeps them");
+    assert_eq!(entries(), 3, "the namespace policy should retain them");
     let applied = format!("topicPolicies.getRetention\t{t}\ttrue");
     assert_eq!(result(&mut admin, &applied), kept(60, -1));
 
-    // The topic itself keeps nothing, and of what its subscription has not read everything.
+    // The topic policy retains no acknowledged messages. The backlog is always kept.
     result(&mut admin, &format!("topicPolicies.setRetention\t{t}\t{}", kept(0, 0)));
     assert_eq!(result(&mut admin, &applied), kept(0, 0));
-    wait::until("what is acknowledged to go", || match entries() {
+    wait::until("the acknowledged messages to be deleted", || match entries() {
         left if left.as_u64() < Some(2) => Ok(()),
         left => Err(left),
     });
@@ -310,11 +312,11 @@ fn retention_is_said_and_topics_are_trimmed_and_truncated() {
     result(&mut admin, &format!("topics.truncate\t{t}"));
     assert_eq!((entries(), weir.backlog("public/default/t", "s")), (json!(0), 0));
     send(1);
-    assert_eq!(weir.backlog("public/default/t", "s"), 1, "it goes on");
+    assert_eq!(weir.backlog("public/default/t", "s"), 1, "the topic should still work after truncation");
     result(&mut admin, remove);
     assert_eq!(result(&mut admin, get), Value::Null);
 
-    // What comes with a new name space is kept, or refused.
+    // Policies sent with a new namespace are either stored or rejected.
     let new = |name: &str, policies: &Value| {
         weir.call("PUT", &format!("/admin/v2/namespaces/public/{name}"), policies.to_string().as_bytes())
     };
@@ -348,15 +350,15 @@ fn retention_is_said_and_topics_are_trimmed_and_truncated() {
         let refused = new("sealed", &json!({ name: value }));
         assert_eq!((refused.status, refused.reason().contains(name)), (405, true), "{refused}");
     }
-    assert_eq!(weir.call("GET", "/admin/v2/namespaces/public/sealed", b"").status, 404, "it was not made");
+    assert_eq!(weir.call("GET", "/admin/v2/namespaces/public/sealed", b"").status, 404, "the namespace should not have been created");
 
-    // One limit of 0 would keep nothing.
+    // A policy with only one limit set to 0 is invalid, since it would retain nothing.
     let refused = admin.ask(&format!("namespaces.setRetention\tpublic/default\t{}", kept(0, 5)));
     assert!(
         matches!(&refused, Err(Refused::Error(said)) if said.starts_with("400 Invalid retention policy")),
         "{refused:?}"
     );
-    let rates = wait::until("rates to be looked at", || {
+    let rates = wait::until("the message rate to be computed", || {
         send(1);
         let stats = weir.stats("public/default/t");
         match stats["msgRateIn"].as_f64() {

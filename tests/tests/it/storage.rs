@@ -1,4 +1,5 @@
-//! A disk that is full: weir says so, loses nothing that it acknowledged, and goes on when there is room.
+//! Behaviour on a full disk. weir reports it, loses no acknowledged message, and resumes when space is
+//! available.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, entry, error, frame_with, kind};
@@ -8,7 +9,7 @@ use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/full";
 
-/// The status and the reason of the readiness address.
+/// Returns the status and reason from the readiness endpoint.
 fn ready(weir: &Weir) -> (u16, String) {
     let answer = weir.call("GET", "/weir/v1/ready", b"");
     let said = answer.json();
@@ -24,7 +25,7 @@ fn until_ready(weir: &Weir) {
     });
 }
 
-/// "…paused: <cause>, next try in N s"
+/// Asserts that `text` reports paused storage, with the cause and the time until the next attempt.
 #[track_caller]
 fn check_paused(text: &str) {
     let rest = text.strip_prefix("storage is paused: File too large (os error 27), next try in ");
@@ -34,7 +35,7 @@ fn check_paused(text: &str) {
 }
 
 #[test]
-fn a_full_disk_is_told_and_left_behind() {
+fn full_disk_is_reported_and_recovered_from() {
     let weir = Home::new().start();
     let mut before = Connection::open(weir.pulsar);
     assert_eq!(before.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -57,7 +58,7 @@ fn a_full_disk_is_told_and_left_behind() {
     let (status, reason) = ready(&weir);
     assert_eq!(status, 503, "{reason}");
     check_paused(&reason);
-    // Known topic or new one: whoever would publish is to come later.
+    // New producers get a retriable error, on both existing and new topics.
     for (topic, request) in [(TOPIC, 2), ("persistent://public/default/new", 3)] {
         let answer = before.producer(topic, 9, request);
         let said = (answer.kind, answer.body.int(1), answer.body.int(2));
@@ -67,8 +68,8 @@ fn a_full_disk_is_told_and_left_behind() {
     let answer = weir.call("PUT", "/admin/v2/persistent/public/default/made", b"{}");
     assert_eq!(answer.status, 503, "{answer}");
     check_paused(&answer.reason());
-    // What is there is delivered.
-    assert_eq!(before.subscribe(TOPIC, "new", 2, 4).kind, kind::ERROR, "its cursor cannot be kept");
+    // Stored messages can still be read.
+    assert_eq!(before.subscribe(TOPIC, "new", 2, 4).kind, kind::ERROR, "a new cursor cannot be persisted");
     let body = Fields::new().bytes(1, TOPIC).bytes(2, "r").int(3, 0).int(4, 3);
     before.send(kind::SUBSCRIBE, body.int(5, 5).int(8, 0).int(13, 1));
     assert_eq!(before.read().kind, kind::SUCCESS);
@@ -76,16 +77,17 @@ fn a_full_disk_is_told_and_left_behind() {
     assert_eq!(before.read_kind(kind::MESSAGE).entry, kept);
 
     weir.empty_disk();
-    // Nobody has to write for it.
+    // Recovery does not depend on a client write.
     until_ready(&weir);
-    // What follows a message that failed is not stored before that one is sent again.
+    // After a failed send, the producer must reconnect before later messages are stored, which preserves
+    // their order.
     let answer = before.publish(1, 5, &entry("p", 5, &[], b"too early"));
     assert_eq!((answer.kind, answer.body.int(3)), (kind::SEND_ERROR, Some(error::PERSISTENCE)), "{answer:?}");
     assert!(answer.body.text(4).contains("the producer has to come again"), "{answer:?}");
     assert_eq!(before.producer(TOPIC, 1, 6).kind, kind::PRODUCER_SUCCESS);
     let after = entry("p", 5, &[], b"after");
     before.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, 5), &after));
-    // The reader's delivery of it may come first.
+    // The message may be delivered to the reader before the receipt arrives.
     let _ = before.read_kind(kind::SEND_RECEIPT);
     let weir = weir.kill().start();
     let mut reader = Connection::open(weir.pulsar);
@@ -93,7 +95,7 @@ fn a_full_disk_is_told_and_left_behind() {
     reader.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
     assert_eq!(reader.read_kind(kind::MESSAGE).entry, kept);
     loop {
-        // What had failed may have been written all the same.
+        // The failed message may have been written anyway.
         let found = reader.read_kind(kind::MESSAGE).entry;
         if found == after {
             break;
@@ -102,23 +104,23 @@ fn a_full_disk_is_told_and_left_behind() {
     }
 }
 
-/// Files that are open can be written after their folder is gone, and nobody would ever find what is in them.
+/// Open files remain writable after their directory is removed, but the data could never be read again.
 #[test]
-fn a_data_folder_that_is_gone_is_told_and_nothing_is_acknowledged() {
+fn missing_data_directory_is_reported_and_sends_fail() {
     let weir = Home::new().start();
     let mut peer = Connection::open(weir.pulsar);
     assert_eq!(peer.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     assert_eq!(peer.publish(1, 0, &entry("p", 0, &[], b"kept")).kind, kind::SEND_RECEIPT);
     let (data, away) = (weir.home().data(), weir.home().folder().join("away"));
     std::fs::rename(&data, &away).unwrap();
-    // Nobody has to write for it.
+    // Detection does not depend on a client write.
     let (status, reason) = ready(&weir);
     assert_eq!(status, 503, "{reason}");
     let gone = format!("{} is gone, or something else is in its place", data.join("store").display());
     assert!(reason.contains(&gone), "{reason}");
     let answer = peer.publish(1, 1, &entry("p", 1, &[], b"lost"));
     assert_eq!((answer.kind, answer.body.int(3)), (kind::SEND_ERROR, Some(error::PERSISTENCE)), "{answer:?}");
-    // Something else in its place is not ours.
+    // A different directory at the same path is not accepted.
     std::fs::create_dir_all(data.join("store")).unwrap();
     assert_eq!(ready(&weir).0, 503);
     std::fs::remove_dir_all(&data).unwrap();
@@ -136,7 +138,7 @@ fn a_data_folder_that_is_gone_is_told_and_nothing_is_acknowledged() {
 }
 
 #[test]
-fn a_deletion_that_cannot_be_written_deletes_nothing() {
+fn failed_deletion_deletes_nothing() {
     const PATH: &str = "/admin/v2/persistent/public/default/full?force=true";
     let weir = Home::new().start();
     let mut peer = Connection::open(weir.pulsar);
@@ -152,25 +154,25 @@ fn a_deletion_that_cannot_be_written_deletes_nothing() {
         consumer
     };
     let mut consumer = subscribe(&weir);
-    let id = consumer.read_kind(kind::MESSAGE).body.message(2).expect("a message has a position");
+    let id = consumer.read_kind(kind::MESSAGE).body.message(2).expect("the message has an ID");
     let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
     consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id).int(8, 3));
     consumer.read_kind(kind::ACK_RESPONSE);
 
     weir.fill_disk();
-    // The first write that fails, and one that is not tried.
+    // The first request fails on the write; the second is rejected without attempting one.
     for _ in 0..2 {
         let refused = weir.call("DELETE", PATH, b"");
         assert!(refused.status >= 500 && refused.reason().contains("File too large"), "{refused}");
         assert!(refused.reason().contains("persistent://public/default/full is not deleted"), "{refused}");
     }
-    // Who was connected is sent away, and finds it all where it was.
+    // Connected consumers are closed, and find everything unchanged when they reconnect.
     consumer.read_kind(kind::CLOSE_CONSUMER);
     weir.empty_disk();
     until_ready(&weir);
     let mut consumer = subscribe(&weir);
     for sent in &sent[1..] {
-        assert_eq!(consumer.read_kind(kind::MESSAGE).entry, *sent, "what was acknowledged stays so");
+        assert_eq!(consumer.read_kind(kind::MESSAGE).entry, *sent, "the acknowledgement should be preserved");
     }
     assert_eq!(weir.call("DELETE", PATH, b"").status, 204);
     let weir = weir.kill().start();
@@ -178,7 +180,7 @@ fn a_deletion_that_cannot_be_written_deletes_nothing() {
 }
 
 #[test]
-fn a_seek_that_cannot_be_written_moves_nothing() {
+fn failed_seek_does_not_move_cursor() {
     let weir = Home::new().start();
     let mut peer = Connection::open(weir.pulsar);
     assert_eq!(peer.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -190,19 +192,19 @@ fn a_seek_that_cannot_be_written_moves_nothing() {
     assert_eq!(consumer.read_kind(kind::MESSAGE).entry, first);
 
     weir.fill_disk();
-    // To the latest: what is not acknowledged would not come any more.
+    // A successful seek to the latest position would skip the unacknowledged message.
     let latest = Fields::new().int(1, i64::MAX as u64).int(2, i64::MAX as u64);
     consumer.send(kind::SEEK, Fields::new().int(1, 2).int(2, 2).bytes(3, latest.done()));
-    // No CLOSE_CONSUMER before it.
+    // No CLOSE_CONSUMER precedes the error.
     let answer = consumer.read();
     assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(2)), "{answer:?}");
     weir.empty_disk();
     until_ready(&weir);
     assert_eq!(peer.publish(1, 1, &second).kind, kind::SEND_RECEIPT);
     let received = consumer.read();
-    assert_eq!(received.entry, second, "the consumer goes on");
-    // What the failed write left on the disk is written over with what is acknowledged now.
-    let id = received.body.message(2).expect("a message has a position");
+    assert_eq!(received.entry, second, "the consumer should keep working");
+    // The next acknowledgement overwrites whatever the failed write left on disk.
+    let id = received.body.message(2).expect("the message has an ID");
     let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
     consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id).int(8, 3));
     consumer.read_kind(kind::ACK_RESPONSE);
@@ -212,11 +214,11 @@ fn a_seek_that_cannot_be_written_moves_nothing() {
     let mut consumer = Connection::open(weir.pulsar);
     assert_eq!(consumer.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
     consumer.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
-    assert_eq!(consumer.read_kind(kind::MESSAGE).entry, first, "the cursor is where it was");
+    assert_eq!(consumer.read_kind(kind::MESSAGE).entry, first, "the cursor should be unchanged");
 }
 
 #[test]
-fn a_stock_client_waits_for_room_and_loses_nothing() {
+fn stock_client_waits_for_disk_space_without_loss() {
     let weir = Home::new().start();
     let url = weir.service_url();
     let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "1"]) else { return };
@@ -233,7 +235,7 @@ fn a_stock_client_waits_for_room_and_loses_nothing() {
     for n in 10..200 {
         send(&mut producer, n);
     }
-    wait::until("weir to say that it waits", || match ready(&weir) {
+    wait::until("weir to report that storage is paused", || match ready(&weir) {
         (503, reason) => {
             check_paused(&reason);
             Ok(())
@@ -247,17 +249,18 @@ fn a_stock_client_waits_for_room_and_loses_nothing() {
     assert_eq!(acknowledged, (10..200).collect::<Vec<u64>>(), "{rest:?}");
     let received: Vec<u64> =
         consumer.rest().iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap()).collect();
-    // What failed may have been stored, and is sent again: nothing comes before what was sent before it.
+    // A failed message may have been stored and then resent. Duplicates are allowed, but no message may
+    // overtake an earlier one.
     let mut furthest = None;
     for n in &received {
         assert!(
             Some(*n) <= furthest.map_or(Some(0), |n: u64| n.checked_add(1)),
-            "{n} came early: {received:?}"
+            "{n} arrived out of order: {received:?}"
         );
         furthest = furthest.max(Some(*n));
     }
     assert_eq!(furthest, Some(199), "{received:?}");
     let log = weir.log();
     let tries = log.iter().filter(|line| line.contains("the store does not work yet")).count();
-    assert!(tries < 30, "{tries} tries in a pause of a few seconds");
+    assert!(tries < 30, "{tries} retries during a pause of a few seconds");
 }

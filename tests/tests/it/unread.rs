@@ -1,4 +1,5 @@
-//! Clients that stop reading or sending: the memory that they hold is bounded, and other clients are still served.
+//! Clients that stop reading or sending. The memory that they hold is bounded, and other clients are still
+//! served.
 
 use std::io::Write as _;
 
@@ -28,8 +29,8 @@ fn wait_for_eviction(weir: &Weir, cause: &str) {
 }
 
 #[test]
-fn unread_listings_do_not_keep_others_from_theirs() {
-    // Each answer takes 2 MiB of it.
+fn unread_listings_do_not_block_other_clients() {
+    // Each response uses 2 MiB of this budget.
     let weir = Home::new().set("listing.memory=5MiB").start();
     let partitions = format!("/admin/v2/persistent/public/default/{}/partitions", "t".repeat(2000));
     let _ = weir.put(&partitions, &json!(500)).ok();
@@ -55,11 +56,11 @@ fn stalled_clients_hold_bounded_memory() {
     let _ = weir.call("POST", "/admin/v2/schemas/public/default/large/schema", schema.as_bytes()).ok();
     let before = weir.most_resident();
 
-    // Unbounded, these responses take 2 GB.
+    // Without a limit, these responses would use 2 GB.
     let get_schema = frame(GET_SCHEMA, Fields::new().int(1, 1).bytes(2, TOPIC));
     let _unread_schemas = stalled_clients(&weir, 4, &get_schema.repeat(1000));
 
-    // The frames are larger than the listener's budget together, and none is ever completed.
+    // Together the frames exceed the listener's budget, and none is ever completed.
     let send = frame_with(kind::SEND, Fields::new().int(1, 1).int(2, 0), &large);
     let mut unfinished: Vec<_> = (0..10).map(|_| Connection::open(weir.pulsar).split().0).collect();
     for socket in &mut unfinished {
@@ -68,7 +69,7 @@ fn stalled_clients_hold_bounded_memory() {
     wait_for_eviction(&weir, "stalled within a large frame");
     assert_eq!(healthy.publish(1, 1, &large).kind, kind::SEND_RECEIPT);
 
-    // Unbounded, these take 1 GB.
+    // Without a limit, these responses would use 1 GB.
     let examine = "/admin/v2/persistent/public/default/large/examinemessage";
     let _unread: Vec<_> =
         (0..64).map(|_| http::send_head(weir.admin, "GET", examine, &[]).unwrap()).collect();

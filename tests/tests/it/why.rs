@@ -1,4 +1,4 @@
-//! `weir message why` and `weir filter trace`: what became of messages that a stock client did not get.
+//! `weir message why` and `weir filter trace`, which explain why a stock client did not receive a message.
 
 use std::io::{BufRead as _, BufReader};
 
@@ -25,7 +25,7 @@ fn why(weir: &Weir, id: &str, more: &[&str]) -> Value {
 }
 
 #[test]
-fn each_message_that_did_not_come_says_why() {
+fn each_undelivered_message_has_a_diagnosis() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     if python::interpreter().is_none() {
         return;
@@ -61,9 +61,9 @@ fn each_message_that_did_not_come_says_why() {
     assert_eq!((&rejected["filters"], &rejected["again"]), (&json!([CLASS]), &Value::Null));
     let again = why(&weir, &ids[0], &["--again"]);
     assert_eq!(again["again"]["decision"]["filters"], json!([filter]), "{again}");
-    assert_eq!(again["decisions"], rejected["decisions"], "that was for nobody");
+    assert_eq!(again["decisions"], rejected["decisions"], "a dry run should not be recorded as a decision");
 
-    wait::until("a message to be set aside", || match why(&weir, &ids[1], &[]) {
+    wait::until("the message to be quarantined", || match why(&weir, &ids[1], &[]) {
         why if why["state"] == "quarantined" => Ok(()),
         why => Err(why),
     });
@@ -81,15 +81,15 @@ fn each_message_that_did_not_come_says_why() {
     for part in ["was rejected by a filter", "now, for nobody", CLASS, "JUDGED"] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
-    for (id, subscription, said) in [
+    for (id, subscription, expected) in [
         ("999:0:-1", "s", "has no message 999:0; its last one is"),
         (&ids[0], "nobody", "subscription nobody does not exist"),
     ] {
         let text = run(&weir, &["message", "why", "t", id, "-s", subscription], 1);
-        assert!(text.contains(said), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 
-    // What was decided before a restart is not remembered, and what to do about it is said.
+    // Decisions are not retained across a restart, and the output suggests `--again`.
     let weir = weir.kill().start();
     let text = run(&weir, &["message", "why", "t", &ids[0], "-s", "s"], 0);
     assert!(text.contains("nothing is remembered") && text.contains("--again"), "{text}");
@@ -97,7 +97,7 @@ fn each_message_that_did_not_come_says_why() {
 }
 
 #[test]
-fn decisions_are_followed_as_they_are_made() {
+fn trace_streams_decisions() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     if python::interpreter().is_none() {
         return;
@@ -109,7 +109,7 @@ fn decisions_are_followed_as_they_are_made() {
     let consumer = python::start("consume.py", &[&url, "t", "s"]).unwrap();
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
 
-    // Begins with a line of spaces, when it follows.
+    // The stream starts with a line of spaces once the trace is attached.
     let path = "/weir/v1/filter/trace?topic=t&subscription=s&class=demo.Misbehaving&sample=1";
     let mut lines = BufReader::new(http::send_head(weir.admin, "GET", path, &[]).unwrap()).lines();
     let mut next =
@@ -131,16 +131,16 @@ fn decisions_are_followed_as_they_are_made() {
     }
     drop(lines);
 
-    // The command ends after so many.
+    // With `-n`, the command exits after that many decisions.
     let trace = weir.start_command(&["filter", "trace", "--topic", "t", "-n", "1"]);
     let mut producer = python::start("produce.py", &[&url, "t", "--batch", "1"]).unwrap();
     let mut trace = Some(trace);
-    let said = wait::until("a decision to be told", || {
-        // Until it follows, nothing is told to it.
+    let said = wait::until("a decision to be printed", || {
+        // Keep publishing, since the command sees no decision made before it attaches.
         producer.send(&json!({ "payload": "x", "properties": { "do": "reject" } }).to_string());
         match trace.take_if(Typing::has_ended) {
             Some(trace) => Ok(trace.end()),
-            None => Err("it goes on"),
+            None => Err("still running"),
         }
     });
     let text = String::from_utf8_lossy(&said.stdout).into_owned();

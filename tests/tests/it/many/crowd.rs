@@ -1,4 +1,4 @@
-//! Many clients of one weir at one time, each with a connection of its own, and topics, producers and consumers on it.
+//! Load generator with many concurrent clients. Each has its own connection, topics, producers and consumers.
 
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
@@ -8,29 +8,29 @@ use weir_client::{
 };
 use weir_tests::weir::Weir;
 
-/// The filter of theirs.
+/// Class of the filter on the filtered subscriptions.
 pub(super) const LATE: &str = "demo.LateFlights";
 
-/// The delays of the flights that each topic gets, in minutes; the filter lets the late ones through. The last one is
-/// late: whoever has it has had all before it.
+/// Flight delays, in minutes, published to each topic. The filter passes the late ones. The last one is late,
+/// so receiving it proves that all earlier ones were processed.
 const DELAYS: [u32; 4] = [0, 90, 30, 120];
 const LATE_ONES: [u32; 2] = [90, 120];
 
-/// How many there are of everything. Topics are spread over the connections, and subscriptions over the topics.
+/// Size of the load. Topics are spread evenly over the connections, and subscriptions over the topics.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Numbers {
     pub(super) topics: usize,
     pub(super) connections: usize,
     pub(super) subscriptions: usize,
-    /// Of the subscriptions.
+    /// Number of subscriptions that have a filter.
     pub(super) filtered: usize,
 }
 
-/// What weir has to serve on two cores and 4 GiB.
-pub(super) const NUMBERS: Numbers =
+/// The load that weir must handle on two cores and 4 GiB.
+pub(super) const TARGET_LOAD: Numbers =
     Numbers { topics: 10_000, connections: 1000, subscriptions: 5000, filtered: 100 };
 
-/// The clients. They stay until they are dropped.
+/// The clients, which stay connected until this is dropped.
 pub(super) struct Crowd {
     runtime: Runtime,
     members: Vec<Member>,
@@ -38,22 +38,22 @@ pub(super) struct Crowd {
 
 /// One client with its connection.
 struct Member {
-    /// Its connection lasts as long.
+    /// Keeps the connection open.
     _client: Client,
     producers: Vec<Producer>,
     consumers: Vec<(Consumer, &'static [u32])>,
 }
 
-/// A topic, and what its subscription gets, if it has one.
+/// A topic and, if it has a subscription, the delays that the subscription must receive.
 type Wanted = (String, Option<&'static [u32]>);
 
 impl Numbers {
-    /// How many messages all subscriptions get together when each topic has got its own.
+    /// Returns the total number of deliveries after one round of publishing to every topic.
     pub(super) fn deliveries(self) -> usize {
         (self.subscriptions - self.filtered) * DELAYS.len() + self.filtered * LATE_ONES.len()
     }
 
-    /// The topics of each connection.
+    /// Returns the topics of each connection.
     fn topics(self) -> Vec<Vec<Wanted>> {
         let (of_topics, of_subscriptions) =
             (self.topics / self.subscriptions, self.subscriptions / self.filtered);
@@ -68,10 +68,10 @@ impl Numbers {
 }
 
 impl Crowd {
-    /// Connects all of them. `weir` has the sample filter of late flights.
+    /// Connects all clients. The late-flights sample filter must be registered in `weir`.
     ///
     /// # Panics
-    /// When one of them is refused.
+    /// Panics if a client is rejected.
     pub(super) fn gather(weir: &Weir, numbers: Numbers) -> Self {
         let topics = numbers.topics();
         for (topic, gets) in topics.iter().flatten() {
@@ -89,11 +89,11 @@ impl Crowd {
         Self { runtime, members }
     }
 
-    /// Publishes to every topic, at once, and has every subscription receive and acknowledge what it should get, in
-    /// order, and nothing else.
+    /// Publishes to all topics concurrently, and checks that every subscription receives and acknowledges
+    /// exactly its expected messages, in order.
     ///
     /// # Panics
-    /// When one gets something else, or nothing.
+    /// Panics if a message is missing or unexpected.
     pub(super) fn exchange(&mut self) {
         let members = std::mem::take(&mut self.members);
         self.members = self.runtime.block_on(async {

@@ -1,5 +1,5 @@
-//! Offloading by the stock Java admin client. Its command line (`pulsar_admin.rs`) does the same calls: it asks
-//! for the ledgers, finds the first that stays for a size, and has everything before that offloaded.
+//! Offloading with the stock Java admin client. Its CLI (`pulsar_admin.rs`) makes the same calls: it lists
+//! the ledgers, finds the first one to keep for a size threshold, and offloads everything before it.
 
 use weir_client::{MessageId, OffloadStatus, Plan, blocking};
 use weir_tests::stock;
@@ -7,7 +7,7 @@ use weir_tests::stock;
 use super::*;
 
 #[test]
-fn the_stock_admin_client_offloads_what_is_over_a_size() {
+fn stock_admin_client_offloads_above_size_threshold() {
     let weir = home().start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut call = |line: &str| -> Value {
@@ -19,13 +19,13 @@ fn the_stock_admin_client_offloads_what_is_over_a_size() {
 
     let stats = call(&format!("topics.getInternalStats\t{TOPIC}"));
     let ledgers = stats["ledgers"].as_array().unwrap();
-    // The open one has not told its size; the newest closed one is to stay.
+    // The open ledger reports no size. Keep the newest closed ledger local.
     let sizes: Vec<u64> = ledgers.iter().map(|ledger| ledger["size"].as_u64().unwrap()).collect();
     assert!(sizes.len() == 4 && sizes[..3].iter().all(|size| *size > 0), "{stats}");
     let first_that_stays = ledgers[2]["ledgerId"].as_u64().unwrap();
     call(&format!("topics.triggerOffload\t{TOPIC}\t{first_that_stays}:0"));
     let status =
-        wait::until("the offload to end", || match call(&format!("topics.offloadStatus\t{TOPIC}")) {
+        wait::until("the offload to finish", || match call(&format!("topics.offloadStatus\t{TOPIC}")) {
             status if status["status"] == "RUNNING" => Err(status.to_string()),
             status => Ok(status),
         });
@@ -39,9 +39,9 @@ fn the_stock_admin_client_offloads_what_is_over_a_size() {
     assert_eq!(read(&weir, TOPIC, 35), (0..35).collect::<Vec<_>>());
 }
 
-/// weir's own client, for code that is not async.
+/// weir's own blocking admin client.
 #[test]
-fn the_blocking_client_offloads_by_message_and_by_size() {
+fn blocking_client_offloads_by_message_and_by_size() {
     let weir = home().start();
     let admin = blocking::Admin::new(&format!("http://{}", weir.admin), None).unwrap();
     let before = |ledger| MessageId { ledger, entry: 0, partition: -1, batch_index: -1 };
@@ -49,8 +49,8 @@ fn the_blocking_client_offloads_by_message_and_by_size() {
     assert_eq!(missing.status().map(|status| status.as_u16()), Some(404), "{missing}");
     publish(&weir, TOPIC, 0..35);
     let until_ended = || {
-        wait::until("the offload to end", || match admin.offload_status(TOPIC).unwrap().remove(0).status {
-            OffloadStatus::Running => Err("it runs"),
+        wait::until("the offload to finish", || match admin.offload_status(TOPIC).unwrap().remove(0).status {
+            OffloadStatus::Running => Err("still running"),
             status => Ok(status),
         })
     };

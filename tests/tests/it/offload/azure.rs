@@ -1,11 +1,11 @@
-//! Azure Blob Storage, by Microsoft's emulator.
+//! Offloading to Azure Blob Storage, using Microsoft's emulator.
 
 use weir_tests::azure::{Azure, KEY};
 
 use super::*;
 
 #[test]
-fn what_azure_keeps_is_read_after_a_crash() {
+fn azure_objects_are_readable_after_crash() {
     let folder = tempfile::tempdir().unwrap();
     let Some(azure) = Azure::start(folder.path()) else { return };
     let home = keeps_everything(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
@@ -19,7 +19,7 @@ fn what_azure_keeps_is_read_after_a_crash() {
 }
 
 #[test]
-fn a_missing_container_is_named() {
+fn missing_container_is_named_in_error() {
     let folder = tempfile::tempdir().unwrap();
     let Some(azure) = Azure::start(folder.path()) else { return };
     let weir = azure.offload_to(keeps_everything(Home::new())).set("offload.to=azure://missing/weir").start();

@@ -1,4 +1,4 @@
-//! Slowdowns, time-outs, a proxy and a missing bucket, with a real S3 server.
+//! Offloading to a real S3 server with throttling, timeouts, a proxy and a missing bucket.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use weir_tests::s3::{KEY, S3, SECRET, offload_to};
 
 use super::*;
 
-/// What the front does with a request.
+/// How the proxy handles a request.
 enum Treat {
     Forward,
     SlowDown,
@@ -18,15 +18,17 @@ enum Treat {
     Disconnect,
 }
 
-/// A front for a server, which also works as an HTTP proxy. It ends with the process.
+/// Fault-injecting reverse proxy that also works as an HTTP forward proxy. It runs until the test process
+/// exits.
 struct Front {
     address: SocketAddr,
-    /// The head of each upload so far, in lower case.
+    /// The request head of each upload so far, in lower case.
     uploads: Arc<Mutex<Vec<String>>>,
 }
 
 impl Front {
-    /// `rule` is given the number of earlier uploads. Other requests are forwarded.
+    /// Starts the proxy. `rule` receives the number of earlier uploads and decides how to handle the next
+    /// one. Other requests are forwarded.
     fn new(server: SocketAddr, rule: fn(usize) -> Treat) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let front = Self { address: listener.local_addr().unwrap(), uploads: Arc::default() };
@@ -34,7 +36,7 @@ impl Front {
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let uploads = Arc::clone(&uploads);
-                // A connection that fails concerns only its client.
+                // A failed connection affects only its client.
                 thread::spawn(move || serve(&client, server, rule, &uploads).is_ok());
             }
         });
@@ -80,7 +82,7 @@ fn serve(
     }
 }
 
-/// Offloads one ledger, and returns the status at the end.
+/// Offloads one ledger and returns the final status.
 fn offload_one(weir: &Weir) -> Value {
     publish(weir, TOPIC, 0..15);
     assert_eq!(trigger(weir, TOPIC, last_ledger(weir, TOPIC)).status, 204);
@@ -88,7 +90,7 @@ fn offload_one(weir: &Weir) -> Value {
 }
 
 #[test]
-fn an_offload_outlasts_a_time_out_a_disconnect_and_a_slowdown() {
+fn offload_survives_timeout_disconnect_and_throttling() {
     let folder = tempfile::tempdir().unwrap();
     let Some(s3) = S3::start(folder.path()) else { return };
     let front = Front::new(s3.address, |earlier| match earlier {
@@ -105,7 +107,7 @@ fn an_offload_outlasts_a_time_out_a_disconnect_and_a_slowdown() {
 }
 
 #[test]
-fn the_credentials_file_and_its_client_options_are_used_whole() {
+fn credentials_file_and_its_client_options_are_applied() {
     let folder = tempfile::tempdir().unwrap();
     let Some(s3) = S3::start(folder.path()) else { return };
     let proxy = Front::new(s3.address, |_| Treat::Forward);
@@ -130,7 +132,7 @@ fn the_credentials_file_and_its_client_options_are_used_whole() {
 }
 
 #[test]
-fn a_missing_bucket_is_named() {
+fn missing_bucket_is_named_in_error() {
     let folder = tempfile::tempdir().unwrap();
     let Some(s3) = S3::start(folder.path()) else { return };
     let weir =

@@ -1,4 +1,4 @@
-//! What is offloaded by itself: case B09.
+//! Automatic offload policies: thresholds by size and time, set on namespaces and topics.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const NAMESPACE: &str = "/admin/v2/namespaces/public/default";
 
-/// Sets a threshold in each of the ways that there are.
+/// Sets the size threshold through one of the three admin API routes.
 fn set(weir: &Weir, way: usize, topic: &str, threshold: i64) {
     let policies = json!({
         "managedLedgerOffloadDriver": "filesystem", "managedLedgerOffloadThresholdInBytes": threshold,
@@ -18,11 +18,11 @@ fn set(weir: &Weir, way: usize, topic: &str, threshold: i64) {
         1 => weir.call("POST", &format!("{NAMESPACE}/offloadPolicies"), policies.as_bytes()),
         _ => weir.call("POST", &path(topic, "offloadPolicies"), policies.as_bytes()),
     };
-    assert_eq!(answer.status, 204, "way {way}: {answer}");
+    assert_eq!(answer.status, 204, "route {way}: {answer}");
 }
 
 #[test]
-fn a_threshold_means_the_same_however_it_is_set() {
+fn threshold_behaves_the_same_through_every_route() {
     let weir = home().start();
     let topics = [0, 1, 2].map(|way| format!("persistent://public/default/way-{way}"));
     let always = "persistent://public/default/always";
@@ -32,12 +32,12 @@ fn a_threshold_means_the_same_however_it_is_set() {
         publish(&weir, topic, 0..1);
         set(&weir, way, topic, -1);
         publish(&weir, topic, 1..25);
-        // Another topic's ledgers go by then.
+        // Once another topic's ledgers have been offloaded, the policy check has run.
         let known = offloaded(&weir, always).len();
         publish(&weir, always, 0..10);
         until_offloaded(&weir, always, &[vec![true; known], vec![false]].concat());
-        assert_eq!(offloaded(&weir, topic), [false; 3], "never, way {way}");
-        // An entry has some 25 bytes, a ledger some 250.
+        assert_eq!(offloaded(&weir, topic), [false; 3], "a threshold of -1 should disable offloading, route {way}");
+        // An entry has about 25 bytes, and a ledger about 250.
         set(&weir, way, topic, 300);
         until_offloaded(&weir, topic, &[true, false, false]);
         set(&weir, way, topic, 0);
@@ -50,7 +50,7 @@ fn a_threshold_means_the_same_however_it_is_set() {
 }
 
 #[test]
-fn time_alone_offloads_a_ledger_and_then_drops_its_copy() {
+fn time_threshold_offloads_ledger_and_deletes_local_copy() {
     let weir = home().start();
     for (under, value) in [("offloadThresholdInSeconds", 1), ("offloadDeletionLagMs", 500)] {
         assert_eq!(weir.put(&format!("{NAMESPACE}/{under}"), &json!(value)).status, 204, "{under}");
@@ -62,7 +62,7 @@ fn time_alone_offloads_a_ledger_and_then_drops_its_copy() {
 }
 
 #[test]
-fn policies_are_kept_and_shown_as_pulsar_shows_them() {
+fn policies_are_persisted_and_reported_in_pulsar_format() {
     let weir = home().start();
     publish(&weir, TOPIC, 0..1);
     let get = |weir: &Weir, under: &str| weir.call("GET", &format!("{NAMESPACE}/{under}"), b"");

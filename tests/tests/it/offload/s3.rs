@@ -1,12 +1,12 @@
-//! A real S3 server: it is slow, fails half way, is started again; and never are its credentials told.
+//! Offloading to a real S3 server that stalls, fails halfway and restarts. Credentials must never be exposed.
 
 use weir_tests::s3::{BUCKET, KEY, Line, S3, SECRET, offload_to};
 
 use super::*;
 
-/// Case B10.
+/// A trigger during a running offload gets a conflict. After a failure, the next trigger is accepted.
 #[test]
-fn one_offload_at_a_time_and_another_after_a_failure() {
+fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
     let folder = tempfile::tempdir().unwrap();
     let Some(s3) = S3::start(folder.path()) else { return };
     let line = Line::to(s3.address);
@@ -19,10 +19,10 @@ fn one_offload_at_a_time_and_another_after_a_failure() {
         let refused = trigger(&weir, TOPIC, last);
         assert_eq!((refused.status, refused.reason()), (409, "Offload already in progress".to_owned()));
         assert_eq!(status(&weir, TOPIC)["status"], "RUNNING");
-        assert_eq!(weir.call("PUT", &path(TOPIC, "unload"), b"").status, 204, "which changes nothing");
+        assert_eq!(weir.call("PUT", &path(TOPIC, "unload"), b"").status, 204, "unloading should succeed without affecting the offload");
     }
-    assert_eq!(read(&weir, TOPIC, 45), (0..45).collect::<Vec<_>>(), "nobody waits for it");
-    // Half way.
+    assert_eq!(read(&weir, TOPIC, 45), (0..45).collect::<Vec<_>>(), "readers should not wait for the offload");
+    // Cut the connection partway through the offload.
     line.open();
     wait::until("a ledger to be offloaded", || match offloaded(&weir, TOPIC) {
         found if found[0] => Ok(()),
@@ -41,7 +41,7 @@ fn one_offload_at_a_time_and_another_after_a_failure() {
     assert_eq!(trigger(&weir, TOPIC, last_ledger(&weir, TOPIC)).status, 204);
     assert_eq!(until_ended(&weir, TOPIC)["status"], "SUCCESS");
     assert_eq!(offloaded(&weir, TOPIC), [true, true, true, true, true, true, false]);
-    wait::until("no more objects than ledgers", || match s3.objects().len() {
+    wait::until("one object per offloaded ledger", || match s3.objects().len() {
         6 => Ok(()),
         objects => Err(objects),
     });
@@ -50,7 +50,7 @@ fn one_offload_at_a_time_and_another_after_a_failure() {
 }
 
 #[test]
-fn what_an_s3_server_keeps_is_read_after_its_restart() {
+fn objects_are_readable_after_s3_restart() {
     let folder = tempfile::tempdir().unwrap();
     let Some(s3) = S3::start(folder.path()) else { return };
     let home = keeps_everything(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
@@ -68,16 +68,16 @@ fn what_an_s3_server_keeps_is_read_after_its_restart() {
     let weir = weir.kill().set(&format!("offload.endpoint=http://{}", s3.address)).start();
     assert_eq!(read(&weir, TOPIC, 35), (0..35).collect::<Vec<_>>());
     assert!(said(&weir, &["topic", "delete", "old"]).0);
-    wait::until("its objects to go", || match s3.objects() {
+    wait::until("the topic's objects to be deleted", || match s3.objects() {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
     });
     assert!(!weir.log().join("\n").contains(SECRET));
 
-    // Wrong credentials are told, without them.
+    // Wrong credentials are reported without being logged.
     let weir = weir.kill().env("AWS_SECRET_ACCESS_KEY", "wrong-and-secret").start();
     publish(&weir, TOPIC, 0..15);
-    wait::until("the failure to be told", || {
+    wait::until("the failure to be logged", || {
         let log = weir.log().join("\n");
         if log.contains("ledgers not offloaded") { Ok(()) } else { Err(log) }
     });
@@ -85,7 +85,7 @@ fn what_an_s3_server_keeps_is_read_after_its_restart() {
     assert!(log.contains("SignatureDoesNotMatch") && !log.contains("wrong-and-secret"), "{log}");
     assert!(folder.path().join(BUCKET).is_dir());
 
-    // Those of a file count before those of the environment, which are still wrong.
+    // Credentials from a file override those in the environment, which are still wrong.
     let file = weir.home().folder().join("credentials");
     std::fs::write(&file, format!("AWS_ACCESS_KEY_ID={KEY}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")).unwrap();
     let weir = weir.kill().set(&format!("offload.credentials-file={}", file.display())).start();
@@ -94,7 +94,7 @@ fn what_an_s3_server_keeps_is_read_after_its_restart() {
     assert!(offloaded(&weir, TOPIC)[0] && !weir.log().join("\n").contains(SECRET));
 }
 
-/// Bytes that do not pack.
+/// Returns incompressible bytes.
 fn noise(bytes: usize) -> Vec<u8> {
     let mut state = 1_u32;
     let next = || {
@@ -105,12 +105,12 @@ fn noise(bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_large_ledger_goes_in_parts_of_which_a_crash_leaves_none() {
+fn crash_during_multipart_upload_leaves_no_parts() {
     check_crash_in_parts("noted", "objects that no ledger needs any more were deleted");
 }
 
 #[test]
-fn an_upload_whose_name_was_not_written_down_is_found_by_the_sweep() {
+fn unrecorded_multipart_upload_is_garbage_collected() {
     check_crash_in_parts("opened", "objects that nothing knew of were deleted");
 }
 
@@ -135,7 +135,7 @@ fn check_crash_in_parts(step: &str, told: &str) {
     until_only_objects_are_left(&weir, 2);
     assert_eq!(read(&weir, TOPIC, 5), [0, 1, 2, 3, 4]);
     until_logged(&weir, told);
-    wait::until("what the crash left to go", || match s3.objects() {
+    wait::until("the leftovers of the crash to be deleted", || match s3.objects() {
         objects if objects.len() == 2 => Ok(()),
         objects => Err(format!("{objects:?}")),
     });

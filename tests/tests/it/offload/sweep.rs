@@ -1,4 +1,4 @@
-//! Objects that nothing knows of: those of this data folder go, and no others.
+//! Garbage collection of orphaned objects. Only objects written from this data directory are deleted.
 
 use std::fs;
 use std::process::Command;
@@ -10,7 +10,7 @@ fn eager() -> Home {
 }
 
 #[test]
-fn an_object_that_comes_back_is_removed_and_reported() {
+fn orphaned_object_is_deleted_and_logged() {
     let weir = eager().start();
     publish(&weir, TOPIC, 0..15);
     until_only_objects_are_left(&weir, 1);
@@ -23,7 +23,7 @@ fn an_object_that_comes_back_is_removed_and_reported() {
 }
 
 #[test]
-fn a_backup_deletes_nothing_that_was_offloaded_after_it() {
+fn restored_backup_does_not_delete_newer_objects() {
     let home = eager().start().kill();
     let (data, backup, aside) = (home.data(), home.folder().join("backup"), home.folder().join("aside"));
     assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
