@@ -25,7 +25,7 @@ pub(crate) const SMALL_BUFFER_BYTES: usize = 64 << 10;
 /// How long a peer may make no progress while it holds memory that other connections wait for.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Bytes that the connections of a listener share, granted in the order of the requests.
+/// Memory budget shared by the connections of a listener, granted in request order.
 pub(crate) struct BufferBudget {
     free: Arc<Semaphore>,
     waiters: AtomicUsize,
@@ -55,7 +55,7 @@ impl BufferBudget {
     }
 }
 
-/// Leaves the count of waiters when it is dropped, which covers cancelled waits.
+/// Decrements the waiter count when dropped, which also covers cancelled waits.
 struct Waiter<'b>(&'b AtomicUsize);
 
 impl Drop for Waiter<'_> {
@@ -64,14 +64,15 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// Whether a stalled connection keeps other connections waiting.
+/// Returns whether a stalled connection is blocking other connections.
 pub(crate) type BlocksOthers = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// A socket whose writes fail once they have been blocked for [`STALL_TIMEOUT`] while it keeps others waiting.
+/// A socket whose writes fail once they have been blocked for [`STALL_TIMEOUT`] while other connections wait
+/// for memory.
 pub(crate) struct EvictingSocket<S> {
     socket: S,
     blocks_others: BlocksOthers,
-    /// Runs while a write is blocked.
+    /// Timer that runs while a write is blocked.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
@@ -110,12 +111,13 @@ impl<S: Tcp> EvictingSocket<S> {
         let timer = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT)));
         while timer.as_mut().poll(cx).is_ready() {
             if (self.blocks_others)() {
-                // The kernel reports a socket as writable only when much of its buffer is free, but takes bytes sooner.
+                // The kernel reports a socket as writable only when much of its buffer is free, but accepts
+                // bytes sooner.
                 if let Ok(written) = rustix::io::writev(self.socket.stream(), bytes) {
                     self.stalled = None;
                     return Poll::Ready(Ok(written));
                 }
-                let reason = "the peer does not read its responses, and other connections wait for memory";
+                let reason = "the peer is not reading its responses while other connections wait for memory";
                 tracing::warn!(reason, "closing a connection");
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
             }
@@ -174,12 +176,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_peer_that_keeps_reading_is_not_evicted() {
+    async fn slow_peer_that_keeps_reading_is_not_evicted() {
         let (near, mut far) = connection().await;
         let (checked, mut checks) = tokio::sync::mpsc::unbounded_channel();
         let mut socket = EvictingSocket::new(near, Arc::new(move || checked.send(()).is_ok()));
         let writing = tokio::spawn(async move { socket.write_all(&vec![0; 64 << 20]).await });
-        // Less between two checks than makes the socket writable.
+        // Between two checks, read too little for the socket to become writable.
         let reading = async {
             loop {
                 far.read_exact(&mut vec![0; 32 << 10]).await.expect("the connection stays open");
@@ -188,7 +190,7 @@ mod tests {
         };
         let checking = async {
             for _ in 0..3 {
-                checks.recv().await.expect("the writer is still there");
+                checks.recv().await.expect("the writer is still running");
             }
         };
         tokio::select! {
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stalled_peer_is_evicted_only_while_another_connection_waits() {
+    async fn stalled_peer_is_evicted_only_while_others_wait() {
         let budget = Arc::new(BufferBudget::default());
         let held = budget.reserve(usize::MAX).await;
         let (near, _far) = connection().await;

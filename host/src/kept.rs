@@ -1,4 +1,5 @@
-//! Bytes on their way out that keep something until they are written: room in a memory that many share, say.
+//! Guarded bytes: outbound bytes that hold a guard, such as a memory reservation, until they have been
+//! written.
 
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ impl<B: AsRef<[u8]>, T> AsRef<[u8]> for Kept<B, T> {
     }
 }
 
-/// The same bytes; `kept` is dropped with the last clone of them.
+/// Wraps `bytes` so that `guard` is dropped together with their last clone.
 pub(crate) fn keeping(bytes: impl AsRef<[u8]> + Send + 'static, kept: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Kept { bytes, _kept: kept })
 }

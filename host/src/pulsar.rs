@@ -1,8 +1,8 @@
-//! The listener for Pulsar clients: unmodified ones of Java, C++, Python, Go and Rust.
+//! Pulsar protocol listener for unmodified Java, C++, Python, Go and Rust clients.
 //!
-//! Bytes become frames and commands in `weir-wire`; a [`connection`](connection::Connection) takes them
-//! one after another; each family of commands has a file, which turns a command into calls of the broker
-//! and their outcome into an answer. What a failure is called on the wire is decided in [`errors`] alone.
+//! `weir-wire` decodes bytes into frames and commands, and a [`Connection`](connection::Connection) processes
+//! them in order. Each family of commands has a module that turns a command into broker calls and their
+//! result into a response. Only [`errors`] maps failures to protocol error codes.
 
 mod ack;
 mod client_kind;
@@ -52,36 +52,37 @@ pub(crate) use lookup::check_listener_name;
 pub(crate) use seek::last_batch_index;
 pub(crate) use shown::show;
 
-/// What all connections share.
+/// State shared by all connections.
 pub(crate) struct Service {
     /// The embedded broker.
     pub(crate) broker: Arc<Broker>,
-    /// Which topics a client may see.
+    /// Decides which topics a client may see.
     pub(crate) listing: Arc<Listing>,
-    /// What one peer may make us hold.
+    /// Resource limits for peers.
     pub(crate) limits: Limits,
-    /// Where lookups send clients.
+    /// The address that lookups return.
     pub(crate) advertised: Advertised,
-    /// What is counted.
+    /// The metrics to update.
     pub(crate) metrics: Metrics,
 }
 
-/// Where clients are told to connect.
+/// The address that is advertised to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Advertised {
-    /// `host`, `host:port`, or nothing.
+    /// `host`, `host:port`, or empty.
     configured: String,
-    /// The port that we listen on.
+    /// The port of the listener.
     port: u16,
 }
 
 impl Advertised {
-    /// `configured` is `listen.advertised`; `port` the port that was bound.
+    /// Creates the address from the value of `listen.advertised` and the bound port.
     pub(crate) fn new(configured: &str, port: u16) -> Self {
         Self { configured: configured.to_owned(), port }
     }
 
-    /// The same host with another port: that of `listen.advertised`, if it has one, is of the Pulsar listener.
+    /// Returns the same host with another port. A port in `listen.advertised` applies only to the Pulsar
+    /// listener.
     pub(crate) fn with_port(&self, port: u16) -> Self {
         let host = match self.configured.rsplit_once(':') {
             Some((host, end))
@@ -94,7 +95,7 @@ impl Advertised {
         Self { configured: host.to_owned(), port }
     }
 
-    /// `host:port` for a client that reached us at `local`, which is an address that works for it.
+    /// Returns `host:port` for a client that connected to `local`, an address known to work for that client.
     pub(crate) fn address(&self, local: SocketAddr) -> String {
         let has_port = |text: &str| {
             let port = text.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>()));
@@ -110,10 +111,11 @@ impl Advertised {
     }
 }
 
-/// How long to wait before accepting again when the system gives no socket (too many open files).
+/// Pause after a failed `accept`, for example when there are too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts connections until `stop`, then waits until those that are open have sent what is under way.
+/// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
+/// responses.
 pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: CancellationToken) {
     let connections = TaskTracker::new();
     let free = Arc::new(Semaphore::new(service.limits.connections));
@@ -126,7 +128,7 @@ pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: Ca
         let (socket, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "no connection could be accepted");
+                warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -153,12 +155,12 @@ pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: Ca
     connections.wait().await;
 }
 
-/// Tells a client that there are too many, as far as that goes without waiting, and closes.
+/// Sends a "too many connections" error if that is possible without blocking. The caller closes the socket.
 fn refuse(socket: &TcpStream, service: &Service) {
     service.metrics.connections_refused.inc();
-    let text = format!("too many connections; at most {} are served", service.limits.connections);
+    let text = format!("too many connections; the limit is {}", service.limits.connections);
     let frame = frames::error(NO_REQUEST, ServerError::NotAllowedError, text);
     if let Err(error) = socket.try_write(&frame.head) {
-        debug!(%error, "a connection too many was closed without a word");
+        debug!(%error, "connection limit reached; closed the new connection without an error response");
     }
 }

@@ -1,9 +1,9 @@
-//! The listeners for RocketMQ clients: name server, broker, the broker's second port for older clients, and filter
-//! server, all with the same handlers.
+//! RocketMQ protocol listeners: name server, broker, the broker's VIP port for older clients, and filter
+//! server. All share the same handlers.
 //!
-//! Bytes become frames and headers in `weir-wire`; a [`connection`] takes them one after another and hands each
-//! to the file of its family, on a task of its own: no request waits for another, and a pull that waits for
-//! messages blocks nobody. What a failure is called on the wire is decided in [`errors`] alone.
+//! `weir-wire` decodes bytes into frames and headers. A [`connection`] reads them in order and runs each
+//! request's handler in its own task, so requests do not wait for each other and a long-polling pull blocks
+//! nothing. Only [`errors`] maps failures to response codes.
 
 mod classes;
 mod clients;
@@ -42,7 +42,7 @@ use weir_broker::decisions::GroupDecisions;
 use weir_broker::queues::Queues;
 use weir_filter::GroupFilters;
 use weir_gateway::memory::Memory;
-use weir_gateway::rocketmq::{classes as registering, large};
+use weir_gateway::rocketmq::{classes as registration, large};
 
 use crate::config::{Limits, Rocketmq};
 use crate::metrics::Metrics;
@@ -57,64 +57,64 @@ use selection::Compiled;
 use traffic::Traffic;
 pub(crate) use verdicts::trace_gateway;
 
-/// How many bodies are decompressed at a time, besides those that filters read.
+/// Maximum number of concurrent body decompressions, not counting those for filters.
 const MAX_DECOMPRESSIONS: usize = 4;
 
-/// What all connections share.
+/// State shared by all connections.
 pub(crate) struct Service {
-    /// Topics, queues, and the groups' offsets.
+    /// Topics, queues and consumer group offsets.
     queues: Arc<Queues>,
-    /// Who consumes what.
+    /// Consumer groups with their members and subscriptions.
     groups: Groups,
     /// The connected producers.
     producers: Producers,
     /// Message counts for admin tools.
     traffic: Traffic,
-    /// What class filters decided recently.
+    /// Recent decisions of class filters.
     decisions: GroupDecisions,
-    /// For the requests and responses of all connections.
+    /// Memory budgets for the requests and responses of all connections.
     memory: Memory,
     /// See [`MAX_DECOMPRESSIONS`].
     decompressing: Semaphore,
-    /// Queues that one consumer has for itself.
+    /// Queue locks of orderly consumers.
     locks: Locks,
-    /// What groups registered to be filtered by.
+    /// The filters that groups have registered.
     filters: Arc<GroupFilters>,
-    /// The threads that ask it.
+    /// The filter worker threads.
     workers: Arc<Workers>,
-    /// What pulls want.
+    /// Cache of compiled subscription expressions.
     compiled: Compiled,
-    /// As many permits as filters may be registered at one time.
+    /// One permit per concurrent filter registration.
     registering: Semaphore,
-    /// As many permits as there may be requests that are larger than any message.
+    /// One permit per oversized request in memory.
     large: Arc<Semaphore>,
-    /// As many permits as messages may be looked for at one time.
+    /// One permit per concurrent message query.
     finding: Semaphore,
-    /// Messages that wait for their time.
+    /// Delayed and retried messages.
     later: Later,
-    /// What one peer may make us hold.
+    /// Resource limits for peers.
     limits: Limits,
-    /// The largest filter that a consumer may register, in bytes.
+    /// Maximum size in bytes of a filter that a consumer registers.
     largest_filter: usize,
-    /// What is configured for RocketMQ alone.
+    /// RocketMQ-specific configuration.
     config: Rocketmq,
-    /// Topics come into being when a client first uses them.
+    /// Whether topics are auto-created on first use.
     auto_create_topics: bool,
-    /// The cluster's name.
+    /// The cluster name.
     cluster: String,
-    /// Where routes send clients.
+    /// The broker address in route responses.
     advertised: Advertised,
-    /// Where they send consumers with a class filter; `None`: to the broker.
+    /// The filter server address in route responses; `None` to use the broker's.
     filter_server: Option<Advertised>,
-    /// The broker's own port.
+    /// The broker's port.
     port: u16,
-    /// A filter that breaks on a message is asked so often, then the message is a dead letter; 0: for ever.
+    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
     tries: u32,
-    /// What is counted.
+    /// The metrics to update.
     metrics: Metrics,
 }
 
-/// What is configured elsewhere, and needed here.
+/// Settings for [`Service::new`].
 pub(crate) struct Setting {
     pub(crate) limits: Limits,
     pub(crate) largest_filter: usize,
@@ -154,7 +154,7 @@ impl Service {
             filters,
             workers,
             compiled: Compiled::default(),
-            registering: Semaphore::new(registering::MAX_AT_ONCE),
+            registering: Semaphore::new(registration::MAX_AT_ONCE),
             large: Arc::new(Semaphore::new(large::MAX_AT_ONCE)),
             finding: Semaphore::new(finding::MAX_AT_ONCE),
             later,
@@ -185,7 +185,7 @@ impl Service {
 }
 
 impl Service {
-    /// How many bytes a message may have once it is unpacked, for filters that read it.
+    /// Returns the maximum decompressed size of a message in bytes, for filters that read it.
     fn largest_unpacked(&self) -> usize {
         self.limits.max_message_size.bytes().saturating_mul(MOST_UNPACKED)
     }
@@ -204,20 +204,21 @@ impl Service {
 pub(crate) struct Listeners {
     name_server: TcpListener,
     broker: TcpListener,
-    /// Clients before 4.5.1 send what is to be answered quickly to the broker's port less two.
+    /// The VIP channel at the broker's port minus two, which clients before 4.5.1 use for latency-sensitive
+    /// requests.
     second: TcpListener,
-    /// `None`: the broker is it.
+    /// `None` if the broker listener is also the filter server.
     filter_server: Option<TcpListener>,
 }
 
-/// How often a free pair of ports is looked for.
+/// Maximum number of attempts to find a free pair of ports.
 const TRIES: usize = 100;
 
 impl Listeners {
-    /// Binds them. Where the broker's port is 0, one is looked for whose neighbour is free, too.
+    /// Binds the listeners. If the broker's port is 0, retries until the VIP port is free too.
     ///
     /// # Errors
-    /// When an address cannot be listened on, with the key that names it.
+    /// When an address cannot be bound. The error includes its configuration key.
     pub(crate) async fn bind(
         name_server: &str,
         broker: &str,
@@ -259,32 +260,33 @@ impl Listeners {
         }
     }
 
-    /// Where the name server is.
+    /// Returns the name server's address.
     pub(crate) fn name_server(&self) -> io::Result<SocketAddr> {
         self.name_server.local_addr()
     }
 
-    /// Where the broker is.
+    /// Returns the broker's address.
     pub(crate) fn broker(&self) -> io::Result<SocketAddr> {
         self.broker.local_addr()
     }
 
-    /// Where the filter server is, if it is not the broker.
+    /// Returns the filter server's address, if it has its own listener.
     pub(crate) fn filter_server(&self) -> io::Result<Option<SocketAddr>> {
         self.filter_server.as_ref().map(TcpListener::local_addr).transpose()
     }
 
-    /// Whether nobody from elsewhere can connect.
+    /// Returns whether all listeners are bound to loopback addresses.
     pub(crate) fn are_loopback(&self) -> io::Result<bool> {
         let addresses = [Some(self.name_server()?), Some(self.broker()?), self.filter_server()?];
         Ok(addresses.into_iter().flatten().all(|address| address.ip().is_loopback()))
     }
 }
 
-/// How long to wait before accepting again when the system gives no socket (too many open files).
+/// Pause after a failed `accept`, for example when there are too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts connections until `stop`, then waits until those that are open have sent what is under way.
+/// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
+/// responses.
 pub(crate) async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
     let connections = TaskTracker::new();
     let free = Arc::new(Semaphore::new(service.limits.connections));
@@ -320,14 +322,14 @@ async fn accept(
         let (socket, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "no connection could be accepted");
+                warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
         let Ok(permit) = Arc::clone(free).try_acquire_owned() else {
-            // Nothing is said before a request: the protocol has no words for it.
-            debug!(%peer, "a connection too many was closed");
+            // Close without a response: the protocol has no way to report an error before a request.
+            debug!(%peer, "connection limit reached; closing the new connection");
             service.metrics.rocketmq_connections_refused.inc();
             continue;
         };

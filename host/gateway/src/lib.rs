@@ -1,13 +1,13 @@
-//! weir's judgements for brokers that are not weir: beside real RocketMQ brokers, and in front of them.
+//! Gateway that applies weir's filters to stock RocketMQ brokers, as their filter server or as a proxy.
 //!
-//! Nothing is decided here that [`weir_filter`] decides, and nothing is kept that a second instance would need: what
-//! has to be kept is kept by the brokers.
+//! All filtering decisions are made by [`weir_filter`]. The gateway holds no state that a second instance
+//! would need: durable state is stored in the brokers.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | [`rocketmq`] | finds the brokers of a cluster, is the filter server of each, and stands in front of them |
-//! | [`memory`] | limits on the requests and responses in memory, for each connection and in total |
-//! | [`outbox`] | what one connection has still to be sent, for every listener of weir |
+//! | [`rocketmq`] | Discovers the brokers of a cluster and acts as filter server and proxy for each |
+//! | [`memory`] | Limits on the requests and responses in memory, for each connection and in total |
+//! | [`outbox`] | Outbound queue of a connection, used by all of weir's listeners |
 
 pub mod memory;
 mod metrics;

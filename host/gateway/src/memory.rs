@@ -12,16 +12,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 
-/// How long [`PROGRESS_BYTES`] of a frame may take to be received or sent while other connections wait for memory.
+/// Time allowed to receive or send [`PROGRESS_BYTES`] of a frame while other connections wait for memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of bytes that count as progress.
 pub const PROGRESS_BYTES: usize = 256 << 10;
 
-/// Bytes of requests of all connections that are being received or processed.
+/// Limit on the bytes of requests being received or processed, across all connections.
 const TOTAL_REQUEST_BYTES: usize = 128 << 20;
 
-/// Bytes of all connections that the gateway has pulled from brokers ahead of need.
+/// Limit on the bytes that the gateway has prefetched from brokers, across all connections.
 const TOTAL_PREFETCH_BYTES: usize = 64 << 20;
 
 /// The budgets of one server. Clones share them.
@@ -36,7 +36,8 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Takes the limits in bytes: for the requests of a connection, for its responses, and for the responses of all.
+    /// Creates the budgets. The limits are in bytes: requests per connection, responses per connection, and
+    /// responses across all connections.
     pub fn new(requests: usize, responses: usize, total_responses: usize) -> Self {
         Self {
             requests: Budget::new(requests, TOTAL_REQUEST_BYTES),
@@ -45,7 +46,7 @@ impl Memory {
         }
     }
 
-    /// As [`Budget::stall_timeout`], for any of the budgets.
+    /// Completes when [`Budget::stall_timeout`] completes for the request or the response budget.
     pub(crate) async fn stall_timeout(&self) {
         tokio::select! {
             () = self.requests.stall_timeout() => {}
@@ -54,7 +55,7 @@ impl Memory {
     }
 }
 
-/// A limit for each connection and one for all. Clones share it.
+/// Memory budget with a per-connection limit and a total limit. Clones share it.
 #[derive(Clone)]
 pub struct Budget {
     each: u32,
@@ -71,7 +72,7 @@ impl Budget {
         Self { each: permits(each, u32::MAX), total, free, waiters: watch::Sender::new(0) }
     }
 
-    /// The share of a new connection.
+    /// Creates the share for a new connection.
     pub fn share(&self) -> Share {
         let free = Arc::new(Semaphore::new(self.each as usize));
         Share { budget: self.clone(), free, turn: Mutex::new(()) }
@@ -81,7 +82,7 @@ impl Budget {
     pub(crate) async fn stall_timeout(&self) {
         tokio::time::sleep(STALL_TIMEOUT).await;
         let mut waiters = self.waiters.subscribe();
-        // It fails only without a sender, and `self` has one.
+        // `wait_for` fails only if the sender is dropped, and `self` owns it.
         let _ = waiters.wait_for(|waiters| *waiters > 0).await;
     }
 }
@@ -90,12 +91,13 @@ impl Budget {
 pub struct Share {
     budget: Budget,
     free: Arc<Semaphore>,
-    /// Lets one task of the connection queue for the total at a time, so that connections are served in turn.
+    /// Allows only one task per connection to queue for the total, so that connections are served fairly.
     turn: Mutex<()>,
 }
 
 impl Share {
-    /// Waits until the bytes can be reserved. More bytes than a limit count as that limit, so that every frame can pass.
+    /// Waits until the bytes can be reserved. A request above a limit is capped at that limit, so that any
+    /// frame can pass.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         const OPEN: &str = "the semaphore is never closed";
         let _turn = self.turn.lock().await;
@@ -111,7 +113,7 @@ impl Share {
         Reservation { own, total }
     }
 
-    /// Reserves the bytes if that needs no waiting.
+    /// Reserves the bytes if they are available immediately.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         let Budget { each, total, free, .. } = &self.budget;
         let own = Arc::clone(&self.free).try_acquire_many_owned(permits(bytes, *each)).ok()?;
@@ -152,7 +154,7 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Releases what exceeds `bytes`.
+    /// Shrinks the reservation to `bytes` and releases the rest.
     pub fn shrink(&mut self, bytes: usize) {
         for permit in [&mut self.own, &mut self.total] {
             drop(permit.split(permit.num_permits().saturating_sub(bytes)));
@@ -166,7 +168,7 @@ impl Reservation {
     }
 }
 
-/// The same bytes, which keep `guard` alive until their last slice is dropped.
+/// Returns the same bytes, wrapped so that `guard` stays alive until their last slice is dropped.
 pub(crate) fn attach(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct Owner<G>(Bytes, G);
     impl<G> AsRef<[u8]> for Owner<G> {
@@ -189,19 +191,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_limits_hold() {
+    async fn enforces_per_connection_and_total_limits() {
         let budget = Budget::new(10, 15);
         let (first, second) = (budget.share(), budget.share());
         let mut held = first.reserve(10).await;
-        assert!(first.try_reserve(1).is_none(), "the limit of the connection");
-        assert!(second.try_reserve(6).is_none(), "the total");
+        assert!(first.try_reserve(1).is_none(), "the per-connection limit applies");
+        assert!(second.try_reserve(6).is_none(), "the total limit applies");
         let mut waiting = pin!(second.reserve(8));
         assert!(is_pending(waiting.as_mut()).await);
         assert_eq!(*budget.waiters.borrow(), 1);
         held.shrink(7);
         drop((waiting.await, held));
         assert_eq!(*budget.waiters.borrow(), 0);
-        assert!(first.try_reserve(1000).is_some(), "a frame above the limits passes alone");
+        assert!(first.try_reserve(1000).is_some(), "a frame above the limits may use the whole budget");
     }
 
     #[tokio::test]

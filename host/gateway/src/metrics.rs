@@ -1,32 +1,32 @@
-//! What is counted here. The binary names it, beside what its own listeners count.
+//! Gateway metrics. The binary registers and names them together with the metrics of its own listeners.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
-/// The counters. Cheap to clone; clones count together.
+/// Gateway counters and gauges. Cheap to clone; clones share their values.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
-    /// Connections of clients that are open.
+    /// Open client connections.
     pub connections: Gauge,
-    /// Those that were refused because there were too many.
+    /// Connections rejected because the connection limit was reached.
     pub connections_refused: Counter,
-    /// Those that were closed because of what was sent.
+    /// Connections closed because of a protocol error.
     pub protocol_errors: Counter,
-    /// Pulls that wait for a filter: nothing judges for their group.
+    /// Pulls that are waiting because their group has no usable filter.
     pub unfiltered_pulls: Gauge,
-    /// Brokers whose filter server weir is.
+    /// Brokers with which weir is registered as a filter server.
     pub registrations: Gauge,
-    /// Messages handed to consumers with a class filter.
+    /// Messages delivered to consumers with a class filter.
     pub delivered_messages: Counter,
-    /// Their bytes.
+    /// Bytes delivered to consumers with a class filter.
     pub delivered_bytes: Counter,
 }
 
-/// Counted in a gauge for as long as it lives.
+/// Guard that increments a gauge and decrements it when dropped.
 pub struct Counted(Gauge);
 
 impl Counted {
-    /// One more.
+    /// Increments the gauge.
     pub fn new(gauge: &Gauge) -> Self {
         gauge.inc();
         Self(gauge.clone())

@@ -1,9 +1,9 @@
-//! What one connection has still to be sent: a queue bounded in bytes, and the task that writes it.
+//! Outbound queue of a connection, bounded in bytes, and the task that writes it to the socket.
 //!
-//! Whoever sends waits while the bound is reached; that stops delivery to a client that does not read,
-//! and nobody else's. One that takes nothing for a long time is given up: what it holds is memory that all
-//! share. A frame larger than the bound goes out alone. Frames that wait together leave in
-//! one write.
+//! Senders wait while the queue is full. This backpressure stops delivery only to the client that is not
+//! reading. A client that reads nothing within the write timeout is disconnected, because its queue holds
+//! shared memory. A frame larger than the bound is queued alone. Frames that are queued together are
+//! coalesced into one write.
 
 use std::io;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use tokio::time::timeout;
 
 use crate::memory::{Memory, PROGRESS_BYTES};
 
-/// The buffer in which small frames are gathered to one write. Larger frames pass it by.
+/// Size of the buffer that coalesces small frames into one write. Larger frames bypass it.
 const WRITE_BUFFER: usize = 64 * 1024;
 
-/// A frame on its way out: its head, and (for a message) the entry, which is shared and not copied.
+/// An outbound frame: a head and, for a message, the entry, which is shared rather than copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// What goes first.
+    /// The first part of the frame.
     pub head: Bytes,
-    /// What follows it; often nothing.
+    /// The rest of the frame; often empty.
     pub body: Bytes,
 }
 
@@ -34,18 +34,18 @@ impl From<Bytes> for Outgoing {
     }
 }
 
-/// A frame in the queue, with what is given back when it is written: its part of the queue, and of a
-/// delivery what the broker counts.
+/// A queued frame with the resources that are released once it is written: its queue permits and, for a
+/// delivery, the broker's accounting guard.
 struct Queued<H> {
     frame: Outgoing,
     _permit: OwnedSemaphorePermit,
     _held: Option<H>,
 }
 
-/// The sending end. Cheap to clone. `H` is what a delivery gives back by being written.
+/// The sending end of the queue. Cheap to clone. `H` is the guard that is dropped once a delivery is written.
 pub struct Outbox<H = ()> {
     queue: mpsc::UnboundedSender<Queued<H>>,
-    // Bounds the queue: each frame in it holds as many permits as it has bytes.
+    // Bounds the queue: each queued frame holds one permit per byte.
     budget: Arc<Semaphore>,
     bound: u32,
 }
@@ -56,7 +56,7 @@ impl<H> Clone for Outbox<H> {
     }
 }
 
-/// The writing end; to be run by [`Writer::run`].
+/// The writing end of the queue; see [`Writer::run`].
 pub struct Writer<H = ()> {
     queue: mpsc::UnboundedReceiver<Queued<H>>,
     budget: Arc<Semaphore>,
@@ -64,12 +64,13 @@ pub struct Writer<H = ()> {
     memory: Option<Memory>,
 }
 
-/// The connection is gone: nothing more will be written.
+/// Error returned when the connection is closed and nothing more will be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the connection is closed")]
 pub struct Closed;
 
-/// A queue of at most `bound` bytes, for a peer that takes some of what waits for it within `patience`.
+/// Creates a queue of at most `bound` bytes. Each write to the peer must make progress within
+/// `write_timeout`.
 pub fn outbox<H>(bound: usize, patience: Duration) -> (Outbox<H>, Writer<H>) {
     let bound = u32::try_from(bound).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bound as usize));
@@ -87,7 +88,7 @@ impl<H> Outbox<H> {
         self.queue(frame.into(), None).await
     }
 
-    /// Queues a delivery, as [`send`](Self::send) does; `held` is given back when it is written.
+    /// Queues a delivery like [`send`](Self::send), and drops `guard` once it is written.
     ///
     /// # Errors
     /// When the connection is closed.
@@ -108,20 +109,21 @@ impl<H> Outbox<H> {
 }
 
 impl<H> Writer<H> {
-    /// Makes the writer give up a peer that stalls while other connections wait for this memory.
+    /// Makes the writer disconnect a peer that stalls while other connections wait for `memory`.
     #[must_use]
     pub fn yielding(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
         self
     }
 
-    /// Writes until every [`Outbox`] is dropped, or the peer is gone; then whoever waits is told.
+    /// Writes frames until every [`Outbox`] is dropped or the peer disconnects. Waiting senders then get
+    /// [`Closed`].
     ///
     /// # Errors
-    /// When the socket fails, or the peer takes nothing for too long.
+    /// When the socket fails, or the peer reads nothing within the write timeout.
     pub async fn run(mut self, mut socket: impl AsyncWrite + Unpin) -> io::Result<()> {
-        // Our own, and no `BufWriter`: that gives up its whole buffer in one call, which a slow peer need
-        // not take within `patience`.
+        // `BufWriter` is not used because it flushes its whole buffer in one call, which a slow peer may not
+        // read within `write_timeout`.
         let mut gathered = Vec::with_capacity(WRITE_BUFFER);
         let memory = self.memory.take();
         while let Some(first) = self.queue.recv().await {
@@ -160,7 +162,7 @@ async fn write(
             biased;
             written = write_all(socket, bytes, patience) => written?,
             () = memory.stall_timeout() => {
-                tracing::info!("closing a connection that does not read while others wait for memory");
+                tracing::info!("closing a connection that is not reading while other connections wait for memory");
                 return Err(io::ErrorKind::TimedOut.into());
             }
         }
@@ -168,7 +170,7 @@ async fn write(
     Ok(())
 }
 
-/// As long as it takes, if only some of it goes out within `patience` at a time.
+/// Writes all bytes. There is no overall timeout, but each write must make progress within `write_timeout`.
 async fn write_all(
     socket: &mut (impl AsyncWrite + Unpin),
     mut bytes: &[u8],
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_makes_the_sender_wait() {
+    async fn full_queue_blocks_sender() {
         let (outbox, writer) = outbox::<()>(10, PATIENCE);
         outbox.send(Bytes::from_static(&[0; 10])).await.unwrap();
         let waits = outbox.send(Bytes::from_static(&[0; 1]));
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_larger_than_the_bound_goes_out_alone() {
+    async fn frame_larger_than_bound_is_sent() {
         let (outbox, writer) = outbox::<()>(10, PATIENCE);
         let (near, mut far) = tokio::io::duplex(1024);
         outbox.send(Bytes::from_static(&[7; 100])).await.unwrap();
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_takes_nothing_is_given_up() {
+    async fn peer_that_does_not_read_times_out() {
         let (outbox, writer) = outbox::<()>(1 << 20, Duration::from_millis(50));
         let (near, _far) = tokio::io::duplex(16);
         let writing = tokio::spawn(writer.run(near));
@@ -253,7 +255,7 @@ mod tests {
         assert_eq!(outbox.send(Bytes::from_static(b"more")).await, Err(Closed));
     }
 
-    /// Takes one byte a call, and a while for it.
+    /// Writer that accepts one byte per call, after a pause.
     struct Slow {
         pause: Duration,
         taking: Option<Pin<Box<tokio::time::Sleep>>>,
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_takes_a_little_at_a_time_is_served_however_long_it_takes() {
+    async fn slow_peer_that_makes_progress_does_not_time_out() {
         let patience = Duration::from_secs(2);
         let (outbox, writer) = outbox::<()>(1 << 20, patience);
         let sent: Vec<Vec<u8>> = (0..30).map(|i| vec![i; 10]).collect();
@@ -295,7 +297,7 @@ mod tests {
         let mut slow = Slow { pause: Duration::from_millis(10), taking: None, taken: Vec::new() };
         let began = tokio::time::Instant::now();
         writer.run(&mut slow).await.unwrap();
-        assert!(began.elapsed() > patience, "it took less than the patience, which shows nothing");
+        assert!(began.elapsed() > patience, "the transfer must outlast the write timeout for this test to be meaningful");
         assert_eq!(slow.taken, sent.concat());
     }
 }

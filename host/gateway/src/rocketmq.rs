@@ -1,28 +1,29 @@
-//! Beside real RocketMQ brokers, and in front of them.
+//! Filter server and proxy for stock RocketMQ brokers.
 //!
-//! weir asks the cluster's name server which brokers there are, and opens a *door* (`doors`) for each: an address of
-//! its own, at which clients reach that broker through weir. Consumers with a class filter come to it in either way:
+//! weir queries the cluster's name server for its brokers and opens a *broker proxy* for each: a local
+//! address through which clients reach that broker. Consumers with a class filter connect to it in one of two
+//! modes:
 //!
-//! - *beside*: weir tells the broker that its door is a filter server (301), and the name server tells the consumers.
-//!   Brokers take that up to 4.9.5 and 5.1.0.
-//! - *in front*: clients have weir as their name server. It passes their questions on, and answers with its doors in the
-//!   place of the brokers. This goes with every broker.
+//! - *Filter server mode*: weir registers the proxy address with the broker as a filter server (request 301),
+//!   and the name server passes it on to consumers. Brokers support this up to 4.9.5 and 5.1.0.
+//! - *Proxy mode*: clients use weir as their name server. weir forwards their requests and replaces the
+//!   broker addresses in the responses with proxy addresses. This works with all broker versions.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | `doors` | the brokers that there are, and the address of each here |
-//! | `keeping` | weir's own connection to a broker: registers there, and looks after what waits there |
-//! | `relay` | a client's connection, and its counterpart |
-//! | `route` | where brokers are: what a name server says, with doors in their place |
-//! | [`classes`] | what consumers register to be filtered by |
-//! | [`frames`] | reads frames within a memory budget |
-//! | [`large`] | requests that are larger than any message |
-//! | `shared` | the same, in a folder that several instances share |
-//! | `pull` | pulls that a filter judges |
-//! | [`judging`] | messages before a group's filter |
-//! | `later` | messages that a filter puts off, or breaks on |
-//! | [`marks`] | what is written on them |
-//! | `remote` | a connection to a name server or broker |
+//! | `broker_proxies` | Broker discovery and the proxy address of each broker |
+//! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
+//! | `relay` | A client connection and its upstream connection |
+//! | `route` | Rewrites name server responses to contain proxy addresses |
+//! | [`class_filter`] | Registration of class filters by consumers |
+//! | [`frames`] | Reads frames within a memory budget |
+//! | [`oversized_request`] | Requests that exceed the frame size limit |
+//! | `shared_registrations` | Filter registrations in a directory that several instances share |
+//! | `pull` | Filtered pulls |
+//! | [`evaluate`] | Evaluates messages with a group's filter |
+//! | `retry` | Messages that a filter reschedules or fails on |
+//! | [`retry_properties`] | Properties that hold the retry state of those messages |
+//! | `upstream` | Connection to a name server or broker |
 
 pub mod classes;
 mod doors;
@@ -62,28 +63,31 @@ use relay::Counterpart;
 use remote::{Own, Reading, Remote};
 use shared::Shared;
 
-/// What one peer may make us hold.
+/// Resource limits for peers of the gateway.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Connections of clients at one time; further ones are closed.
+    /// Maximum number of client connections. Further connections are closed.
     pub connections: usize,
-    /// Pulls of one connection that may wait, and other requests that are answered here; then reading stops.
+    /// Maximum number of pending pulls and other locally handled requests per connection. Reading pauses at
+    /// the limit.
     pub pulls: usize,
-    /// The largest frame, in bytes.
+    /// Maximum frame size in bytes.
     pub frame: usize,
-    /// The largest filter that a consumer may register, in bytes.
+    /// Maximum size in bytes of a filter that a consumer registers.
     pub filter: usize,
-    /// Bytes of one connection that wait to be written to it; then whatever it comes from is not read.
+    /// Maximum bytes queued for writing to one connection. Reading from their source pauses at the limit.
     pub pending_output: usize,
-    /// Bytes of requests of one connection that are in memory; then the client is not read.
+    /// Maximum bytes of requests in memory per connection. Reading from the client pauses at the limit.
     pub pending_requests: usize,
-    /// Bytes of messages of one connection that are on their way to a filter or the client; then the broker is not read.
+    /// Maximum bytes of messages in transit to a filter or the client, per connection. Reading from the
+    /// broker pauses at the limit.
     pub pending_deliveries: usize,
-    /// The same for all connections together.
+    /// Maximum bytes of messages in transit, across all connections.
     pub all_deliveries: usize,
-    /// How many bytes a message's body may have once it is unpacked, for filters that read it.
+    /// Maximum decompressed size of a message body in bytes, for filters that read it.
     pub largest_unpacked: usize,
-    /// A client from which no whole frame comes for so long is closed, and so is a peer that takes nothing.
+    /// Idle timeout. A connection is closed if the client sends no complete frame, or the peer reads nothing,
+    /// for this long.
     pub idle: Duration,
 }
 
@@ -96,55 +100,54 @@ impl Limits {
 /// Receives a topic, a group, messages, and the verdicts of the group's filter on them.
 pub type VerdictObserver = Box<dyn Fn(&str, &str, &[Bytes], &Verdicts) + Send + Sync>;
 
-/// How to be a gateway.
+/// Gateway settings.
 pub struct Options {
-    /// The cluster's name servers, `host:port` each. The first one that can be connected to is asked.
+    /// The cluster's name servers as `host:port`. The first reachable one is used.
     pub name_servers: Vec<String>,
-    /// What one peer may make us hold.
+    /// Resource limits for peers.
     pub limits: Limits,
-    /// What clients are told of an address of ours, by which they can reach it.
+    /// Maps a local listen address to the address that is advertised to clients.
     pub advertise: Box<dyn Fn(SocketAddr) -> String + Send + Sync>,
-    /// The brokers' levels of delay, the first one being level 1. RocketMQ: `messageDelayLevel`.
+    /// The brokers' delay levels, starting with level 1. RocketMQ: `messageDelayLevel`.
     pub delay_levels: Vec<Duration>,
-    /// A filter that breaks on a message is asked so often, then the message is a dead letter; 0: for ever.
+    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
     pub tries: u32,
-    /// A folder in which instances share what groups register.
+    /// Directory in which instances share the filters that groups register.
     pub registrations: Option<PathBuf>,
     /// Called with the verdicts that took effect. It must not block.
     pub on_verdicts: VerdictObserver,
-    /// What is counted.
+    /// The metrics to update.
     pub metrics: Metrics,
 }
 
 /// A gateway to one cluster.
 pub struct Gateway {
-    /// What groups registered to be filtered by.
+    /// The filters that groups have registered.
     filters: Arc<GroupFilters>,
-    /// The threads that ask it.
+    /// The filter worker threads.
     workers: Arc<Workers>,
     options: Options,
-    /// For the requests and responses of all clients.
+    /// Memory budgets for the requests and responses of all clients.
     memory: Memory,
-    /// What brokers know this instance by, whatever its connections; no other one has it.
+    /// Unique ID that identifies this instance to brokers on all its connections.
     client_id: String,
     doors: Doors,
     shared: Option<Shared>,
-    /// As many permits as there may be connections.
+    /// One permit per client connection.
     free: Arc<Semaphore>,
-    /// As many permits as there may be requests that are larger than any message.
+    /// One permit per oversized request in memory.
     large: Arc<Semaphore>,
-    /// As many permits as filters may be registered at one time.
+    /// One permit per concurrent filter registration.
     registering: Semaphore,
-    /// Everything that runs.
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-/// How long to wait before accepting again when the system gives no socket (too many open files).
+/// Pause after a failed `accept`, for example when there are too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Gateway {
-    /// Serves until `stop`, then waits until connections have been sent what is under way.
+    /// Serves until `stop` is cancelled, then waits for connections to send their in-flight responses.
     pub async fn serve(
         filters: Arc<GroupFilters>,
         workers: Arc<Workers>,
@@ -157,7 +160,7 @@ impl Gateway {
         let tasks = TaskTracker::new();
         let shared = options.registrations.as_deref().map(Shared::new);
         let process = std::process::id();
-        // Processes in containers have the same numbers.
+        // The process ID alone is not unique across containers.
         let client_id = format!("weir@{process}@{:016x}", RandomState::new().hash_one(process));
         let gateway = Arc::new(Self {
             filters,
@@ -173,14 +176,14 @@ impl Gateway {
             tasks,
             stop: stop.clone(),
         });
-        // Before anybody pulls.
+        // Load shared registrations before the first pull arrives.
         gateway.look_at_shared().await;
         match name_server.map(TcpListener::from_std).transpose() {
             Ok(None) => {}
             Ok(Some(listener)) => {
                 gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Counterpart::NameServer));
             }
-            Err(error) => error!(%error, "weir is not the name server of clients"),
+            Err(error) => error!(%error, "cannot start the name server listener; clients cannot use weir as their name server"),
         }
         tokio::select! {
             () = stop.cancelled() => {}
@@ -198,7 +201,7 @@ impl Gateway {
         }
     }
 
-    /// Takes what other instances have registered, if they share it.
+    /// Loads the registrations of other instances, if a shared directory is configured.
     async fn look_at_shared(self: &Arc<Self>) {
         if self.shared.is_none() {
             return;
@@ -210,7 +213,7 @@ impl Gateway {
             }
         });
         if let Err(panicked) = looking.await {
-            error!(%panicked, "what other instances registered is not known");
+            error!(%panicked, "cannot load the filter registrations of other instances");
         }
     }
 
@@ -227,14 +230,14 @@ impl Gateway {
             let (socket, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    warn!(%error, "no connection could be accepted");
+                    warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
             };
             let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
-                // Nothing is said before a request: the protocol has no words for it.
-                debug!(%peer, "a connection too many was closed");
+                // Close without a response: the protocol has no way to report an error before a request.
+                debug!(%peer, "connection limit reached; closing the new connection");
                 self.options.metrics.connections_refused.inc();
                 continue;
             };
@@ -251,7 +254,7 @@ impl Gateway {
         }
     }
 
-    /// Connects to whom a client means to talk to; `None` if that is away.
+    /// Connects to the client's name server or broker. Returns `None` if it is unreachable.
     async fn connect(&self, to: &Counterpart) -> Option<(Arc<Remote>, Reading)> {
         let addresses = match to {
             Counterpart::NameServer => self.options.name_servers.clone(),
@@ -260,15 +263,15 @@ impl Gateway {
         for address in addresses {
             match Remote::connect(&address, &self.options.limits, &self.memory).await {
                 Ok(connected) => return Some(connected),
-                Err(error) => debug!(address, %error, "cannot be connected to"),
+                Err(error) => debug!(address, %error, "cannot connect to the upstream server"),
             }
         }
         None
     }
 
-    /// The first name server that can be connected to, for requests of weir's own.
+    /// Connects to the first reachable name server, for weir's own requests.
     async fn name_server(&self) -> io::Result<Own> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "there is none");
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "no name server is configured");
         for address in &self.options.name_servers {
             match Remote::alone(address, &self.options.limits).await {
                 Ok(connected) => return Ok(connected),

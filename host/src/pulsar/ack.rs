@@ -1,4 +1,4 @@
-//! ACK and REDELIVER_UNACKNOWLEDGED_MESSAGES.
+//! Handlers for ACK and REDELIVER_UNACKNOWLEDGED_MESSAGES.
 
 use tracing::{debug, warn};
 use weir_broker::{Ack, AckKind, Position, is_alias};
@@ -13,8 +13,8 @@ use super::errors::Refused;
 use super::frames;
 
 impl Connection<'_> {
-    /// Answers if, and only if, there is a request id. A consumer that is not there was closed while this
-    /// was under way; what it acknowledged will be delivered again.
+    /// Handles ACK. Responds only if the command has a request ID. An unknown consumer was closed while the
+    /// command was in flight, and the messages that it acknowledged will be redelivered.
     pub(super) async fn acknowledge(&self, request: CommandAck) -> Result<(), Ended> {
         if request.txnid_least_bits() != 0 || request.txnid_most_bits() != 0 {
             return self.ack_response(&request, Some(Refused::transactions())).await;
@@ -25,19 +25,19 @@ impl Connection<'_> {
             AckType::Cumulative => {
                 let n = request.message_id.len();
                 return Err(Ended::Violation(format!(
-                    "a cumulative ACK came with {n} message ids, expected one"
+                    "a cumulative ACK has {n} message ids, expected one"
                 )));
             }
         };
         let Some(consuming) = self.consumers.get(&request.consumer_id) else {
-            debug!(consumer = request.consumer_id, "ACK for a consumer that is not there");
+            debug!(consumer = request.consumer_id, "ACK for an unknown consumer");
             return self.ack_response(&request, None).await;
         };
         if let Some(error) = request.validation_error {
-            warn!(topic = %consuming.topic, error, "a client could not read a message and acknowledges it");
+            warn!(topic = %consuming.topic, error, "a client acknowledged a message that it could not read");
         }
         if !request.properties.is_empty() {
-            warn!(topic = %consuming.topic, "an acknowledgement with cursor properties was refused");
+            warn!(topic = %consuming.topic, "rejected an acknowledgement with cursor properties");
             let text = "cursor properties are not supported: acknowledge without properties";
             return self.ack_response(&request, Some(Refused::new(ServerError::NotAllowedError, text))).await;
         }
@@ -59,7 +59,7 @@ impl Connection<'_> {
         }
         let written = async move {
             if let Err(error) = acknowledged.await {
-                warn!(%error, "an acknowledgement could not be written; its messages will come again after a restart");
+                warn!(%error, "cannot persist an acknowledgement; its messages will be redelivered after a restart");
             }
             None
         };
@@ -73,7 +73,8 @@ impl Connection<'_> {
         }
     }
 
-    /// No ids: everything that the consumer has not acknowledged.
+    /// Handles REDELIVER_UNACKNOWLEDGED_MESSAGES. Without message IDs, redelivers all unacknowledged messages
+    /// of the consumer.
     pub(super) fn redeliver(&self, request: &CommandRedeliverUnacknowledgedMessages) {
         let Some(consuming) = self.consumers.get(&request.consumer_id) else { return };
         let position = |id: &MessageIdData| Position { ledger: id.ledger_id, entry: id.entry_id };
@@ -86,10 +87,11 @@ impl Connection<'_> {
     }
 }
 
-/// An ack set names what is *not* acknowledged; none, or one of zeros, acknowledges the whole entry.
+/// Converts a message ID to an acknowledgement. An ack set lists the messages that are *not* acknowledged, so
+/// an absent or all-zero set acknowledges the whole entry.
 ///
-/// Who has some messages of a ledger's first batch, and acknowledges cumulatively without ack sets, names the entry before it:
-/// −1. That is the end of the ledger before, if there is one.
+/// A client that cumulatively acknowledges part of a ledger's first batch without ack sets names the
+/// preceding entry, −1. That stands for the end of the previous ledger, if there is one.
 fn ack(id: &MessageIdData, kind: AckKind) -> Option<Ack> {
     if id.entry_id == u64::MAX {
         let ledger = id.ledger_id.checked_sub(1).filter(|_| id.ledger_id != u64::MAX)?;
@@ -97,7 +99,7 @@ fn ack(id: &MessageIdData, kind: AckKind) -> Option<Ack> {
         return (kind == AckKind::Cumulative).then_some(Ack { position, unacked: None, batch_size: None });
     }
     let batch_size = id.batch_size.and_then(|size| u32::try_from(size).ok()).filter(|size| *size > 0);
-    // The set itself bounds the work, whatever size the client claims.
+    // The length of the set bounds the work, whatever batch size the client claims.
     let bits = u32::try_from(id.ack_set.len().saturating_mul(64)).unwrap_or(u32::MAX);
     let unacked = ack_set::unacked(&id.ack_set, batch_size.map_or(bits, |size| size.min(bits)));
     let position = Position { ledger: id.ledger_id, entry: id.entry_id };
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn before_the_first_entry_lies_the_ledger_before() {
+    fn entry_minus_one_acks_previous_ledger() {
         let up_to = |ledger_id| {
             let id = MessageIdData { ledger_id, entry_id: u64::MAX, ..MessageIdData::default() };
             assert!(ack(&id, AckKind::Individual).is_none());
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_set_names_what_is_left() {
+    fn ack_set_lists_unacknowledged_indices() {
         check(&[0b110], Some(3), Some(&[1, 2]));
         check(&[0b110], None, Some(&[1, 2]));
         check(&[], Some(3), None);
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_size_costs_nothing() {
+    fn claimed_batch_size_does_not_bound_work() {
         check(&[1], Some(i32::MAX), Some(&[0]));
         check(&[1], Some(-1), Some(&[0]));
     }

@@ -1,4 +1,4 @@
-//! Client detection: what a client does with a masked batch, by the version that it sends in CONNECT.
+//! Client detection: infers from the version in CONNECT how a client handles a masked batch.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,8 @@ impl ClientKind {
             let text = format!("the consumer property {INDEX_ACK_PROPERTY} must be true or false");
             Refused::new(ServerError::NotAllowedError, text)
         })?;
-        // Whether it skips what an `ack_set` hides, and whether it completes such a batch with default options.
+        // Whether the client skips the messages that an `ack_set` hides, and whether it fully acknowledges
+        // such a batch with default options.
         let (skips, completes) = match self {
             Self::Java(version) => (version >= [2, 6, 0], version >= [4, 2, 4]),
             Self::Cpp(version) => (version >= [3, 2, 0], false),
@@ -70,7 +71,7 @@ impl ClientKind {
     }
 }
 
-/// The three numbers at the start of a version.
+/// Parses the three numbers at the start of a version string.
 fn version(text: &str) -> Option<[u32; 3]> {
     let mut numbers = text.split(|character: char| !character.is_ascii_digit()).map(str::parse);
     Some([numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?])
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_masked_for_the_clients_that_cope() {
+    fn batches_are_masked_only_for_capable_clients() {
         for (version, has_flag, consumer, reader) in [
             ("Pulsar-Java-v4.2.4", true, true, true),
             ("Pulsar-Java-v4.10.0-SNAPSHOT-my-app", true, true, true),
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn fuzz_any_version_gets_a_form() {
+    fn fuzz_any_client_version_is_accepted() {
         weir_fuzz::fuzz(&["Pulsar-Java-v4.2.4-x".into(), "2.10.6".into()], |bytes, _| {
             assert_eq!(is_masked(&String::from_utf8_lossy(bytes), true, Some("true"), false), Ok(true));
         });

@@ -1,11 +1,12 @@
-//! One connection: its state, and the loop that takes its commands one after another.
+//! Pulsar connection: its state and the loop that processes its commands in order.
 //!
-//! A command is finished before the next one is taken, except for what is put in a [`Lane`]: listings,
-//! watches, receipts and acknowledgements wait there for their turn. So requests are answered in the order in
-//! which they came; but GET_LAST_MESSAGE_ID when it is known, which may take filters seconds. When a lane or the outbox
-//! is full, the loop waits, and the peer with it.
+//! Each command completes before the next is read, except for work that is put in a [`ResponseQueue`]:
+//! listings, watches, receipts and acknowledgements. Responses are therefore sent in request order. The
+//! exception is GET_LAST_MESSAGE_ID, which is answered when its result is ready, because filters may need
+//! seconds for it. When a response queue or the outbox is full, the loop waits, which applies backpressure to
+//! the peer.
 //!
-//! Source of the rules: Pulsar `ServerCnx` and `PulsarHandler`.
+//! Source: Pulsar `ServerCnx` and `PulsarHandler`.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -38,85 +39,85 @@ use super::transactions;
 use super::watch::Watcher;
 use crate::buffers::{BufferBudget, EvictingSocket};
 
-/// The largest frame before the handshake: room for a token in CONNECT, and no more.
+/// Maximum frame size before the handshake: just enough for a CONNECT with a token.
 const MAX_FIRST_FRAME: usize = 64 * 1024;
 
-/// How many requests for topic lists and schemas one connection may have unanswered; then reading stops.
+/// Maximum number of pending topic list and schema requests per connection. Reading pauses at the limit.
 const MAX_LARGE_REQUESTS: usize = 8;
 
-/// How many closed producers are remembered: SENDs that were under way when one was closed are ignored.
+/// Number of closed producer IDs to remember, so that SENDs still in flight at the close can be ignored.
 const MAX_CLOSED_REMEMBERED: usize = 256;
 
-/// Numbers connections.
+/// The next connection ID.
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
 
-/// Why a connection ends.
+/// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
-    /// The peer is gone.
+    /// The peer disconnected.
     #[error(transparent)]
     Gone(#[from] Closed),
     /// The socket failed.
     #[error(transparent)]
     Socket(#[from] std::io::Error),
-    /// The peer does not keep to the protocol.
+    /// The peer violated the protocol.
     #[error("{0}")]
     Violation(String),
 }
 
-/// What a connection has.
+/// The state of a connection.
 pub(super) struct Connection<'s> {
     pub(super) service: &'s Arc<Service>,
-    /// The address at which the peer reached us.
+    /// The local address that the peer connected to.
     pub(super) local: SocketAddr,
-    /// Who it is, for listings.
+    /// The client's identity, for topic listings.
     pub(super) client: Client,
-    /// The protocol version that both sides speak.
+    /// The negotiated protocol version.
     pub(super) protocol: i32,
-    /// Its library.
+    /// The client library.
     pub(super) kind: ClientKind,
-    /// Its address and version, for statistics.
+    /// The client's address and version, for statistics.
     pub(super) origin: ClientOrigin,
-    /// Whether the peer has said CONNECT.
+    /// Whether the CONNECT handshake is complete.
     pub(super) greeted: bool,
-    /// What is to be sent at once: pings, messages.
+    /// Queue for frames that are sent immediately: pings and messages.
     pub(super) outbox: Outbox,
-    /// Answers to requests, in order.
+    /// Responses to requests, in order.
     pub(super) answers: Lane,
-    /// Receipts for what was sent, in order.
+    /// Send receipts, in order.
     pub(super) receipts: Lane,
-    /// Acknowledgements that want no answer.
+    /// Acknowledgements that need no response.
     pub(super) acks: Lane,
-    /// Last messages, each when it is known.
+    /// GET_LAST_MESSAGE_ID responses, each sent when it is ready.
     pub(super) last_messages: Lane,
-    /// What its consumers may have in memory together.
+    /// Delivery memory budget shared by the connection's consumers.
     pub(super) share: Share,
-    /// As many permits as there may be bytes published and not yet durable.
+    /// One permit per byte that is published but not yet durable.
     pub(super) publishing: Arc<Semaphore>,
     /// One permit for each of [`MAX_LARGE_REQUESTS`].
     large_requests: Arc<Semaphore>,
-    /// Its large requests and responses.
+    /// Memory reservations for large requests and responses.
     pub(super) memory: Arc<SharedMemory>,
     pub(super) producers: HashMap<u64, Producing>,
     pub(super) consumers: HashMap<u64, Consuming>,
-    /// Watches of topic lists, by watcher id; they end with the connection.
+    /// Topic list watchers by watcher ID. They end with the connection.
     pub(super) watchers: HashMap<u64, Watcher>,
     closed_producers: VecDeque<u64>,
 }
 
-/// Serves one connection to its end.
+/// Serves a connection until it ends.
 pub(super) async fn run(
     socket: TcpStream,
     service: &Arc<Service>,
     budget: Arc<BufferBudget>,
     stop: CancellationToken,
 ) {
-    // Answers are small and waited for: never hold one back to fill a segment.
+    // Responses are small and latency-sensitive, so disable Nagle's algorithm.
     let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
         Ok(local) => local,
-        Err(error) => return debug!(%error, "a connection was gone before it was served"),
+        Err(error) => return debug!(%error, "the connection closed before it could be served"),
     };
-    // A peer that has gone meanwhile is found so by the first read.
+    // If the peer has already disconnected, the first read detects it.
     let peer = socket.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
     let address = socket.peer_addr().map(|peer| format!("/{peer}")).unwrap_or_default();
     let origin = ClientOrigin { address, client_version: String::new() };
@@ -172,19 +173,19 @@ pub(super) async fn run(
     };
     match &ended {
         Ok(()) => debug!("closed"),
-        Err(Ended::Gone(_) | Ended::Socket(_)) => debug!("the peer is gone"),
+        Err(Ended::Gone(_) | Ended::Socket(_)) => debug!("the peer disconnected"),
         Err(Ended::Violation(reason)) => {
             service.metrics.protocol_errors.inc();
-            info!(%reason, "closed by us");
+            info!(%reason, "closing the connection");
         }
     }
     connection.close().await;
     if written.is_some() {
         return;
     }
-    // What is under way is still answered (a publish that becomes durable gets its receipt), unless the
-    // peer broke the rules, and for half of what a stop may take: the broker wants to end in order, too,
-    // whatever a peer does that does not read.
+    // Unless the peer violated the protocol, finish in-flight requests, so that a publish that becomes
+    // durable gets its receipt. Allow only half of the drain timeout: the broker also needs time to shut down
+    // cleanly, even if the peer does not read.
     let violated = matches!(ended, Err(Ended::Violation(_)));
     let patience = if violated { Duration::ZERO } else { limits.drain_timeout / 2 };
     let abort = writing.abort_handle();
@@ -192,7 +193,7 @@ pub(super) async fn run(
         while work.join_next().await.is_some() {}
         writing.await
     };
-    // Dropped unfinished, the lanes end with their set.
+    // On timeout, dropping the `JoinSet` aborts the response queue tasks.
     if tokio::time::timeout(patience, finish).await.is_err() {
         abort.abort();
     }
@@ -223,7 +224,7 @@ impl Connection<'_> {
             }
             Frame::Payload(command, _) => return Err(not_for_servers(command.name())),
             Frame::Unknown(number) => {
-                return Err(Ended::Violation(format!("the command with number {number} is not served")));
+                return Err(Ended::Violation(format!("unsupported command type {number}")));
             }
         };
         if let Command::Connect(connect) = command {
@@ -232,7 +233,7 @@ impl Connection<'_> {
         self.handshaken(command.name())?;
         match command {
             Command::Ping(_) => Ok(self.outbox.send(frames::simple(CommandPong {})).await?),
-            // Having heard it was all.
+            // Receiving the frame has already updated the liveness state.
             Command::Pong(_) | Command::AuthResponse(_) => Ok(()),
             Command::PartitionedTopicMetadata(request) => self.partitions(request).await,
             Command::LookupTopic(request) => self.lookup(&request).await,
@@ -265,28 +266,29 @@ impl Connection<'_> {
     fn handshaken(&self, command: &str) -> Result<(), Ended> {
         match self.greeted {
             true => Ok(()),
-            false => Err(Ended::Violation(format!("{command} came before CONNECT"))),
+            false => Err(Ended::Violation(format!("received {command} before CONNECT"))),
         }
     }
 
-    /// Answers one request with a refusal.
+    /// Responds to a request with an error.
     pub(super) async fn refuse(&self, request_id: u64, refused: Refused) -> Result<(), Ended> {
-        debug!(request_id, code = %refused.code, text = refused.text, "refused");
+        debug!(request_id, code = %refused.code, text = refused.text, "request rejected");
         Ok(self.answers.answer(frames::error(request_id, refused.code, refused.text)).await?)
     }
 
-    /// Waits until the connection may have one more request with a large response.
+    /// Waits for a permit for another request with a large response.
     pub(super) async fn admit_large_request(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.large_requests).acquire_owned().await.expect("the semaphore is never closed")
     }
 
-    /// Whether the connection may have one more producer, consumer or watcher.
+    /// Returns whether the connection may open another producer, consumer or watcher.
     pub(super) fn has_room(&self) -> bool {
         self.producers.len() + self.consumers.len() + self.watchers.len()
             < self.service.limits.handles_per_connection
     }
 
-    /// Remembers that a producer was closed: SENDs that were under way to it are no violation.
+    /// Records that a producer was closed, so that its in-flight SENDs are not treated as protocol
+    /// violations.
     pub(super) fn remember_closed(&mut self, producer_id: u64) {
         if self.closed_producers.len() == MAX_CLOSED_REMEMBERED {
             self.closed_producers.pop_front();
@@ -298,10 +300,9 @@ impl Connection<'_> {
         self.closed_producers.contains(&producer_id)
     }
 
-    /// Gives producers and consumers back to the broker; whoever waits for their names finds them free
-    /// when this returns.
+    /// Closes the connection's producers and consumers. Their names are free again when this returns.
     async fn close(mut self) {
-        // They hold the lane of answers, which ends when nobody does.
+        // Watchers hold clones of the response queue, which ends only when all clones are dropped.
         self.watchers.clear();
         self.service.listing.forget(self.client.connection);
         for (_, producing) in self.producers.drain() {
@@ -314,30 +315,31 @@ impl Connection<'_> {
 }
 
 fn not_for_servers(command: &str) -> Ended {
-    Ended::Violation(format!("{command} is not for a server"))
+    Ended::Violation(format!("{command} is not a valid command for a server"))
 }
 
-/// Whether there is somebody at the other end.
+/// Keep-alive state of a connection.
 #[derive(Default)]
 struct Liveness {
-    /// A command has come since the last look.
+    /// A command was received since the last check.
     heard: AtomicBool,
-    /// The handshake is done.
+    /// The handshake is complete.
     greeted: AtomicBool,
 }
 
 impl Liveness {
-    /// Asks a silent peer for a sign of life. Comes back, with the reason, when it gave none, or has not
-    /// said hello in time. Bytes that never become a command are no sign.
+    /// Pings a silent peer. Returns the reason to close the connection when the peer does not respond or does
+    /// not complete the handshake in time. Only complete commands count as activity.
     async fn watch(&self, limits: &crate::config::Limits, outbox: Outbox) -> &'static str {
         tokio::time::sleep(limits.handshake_timeout).await;
         if !self.greeted.load(Ordering::Relaxed) {
-            return "it did not say hello in time";
+            return "no CONNECT within the handshake timeout";
         }
         loop {
             let heard = self.heard.swap(false, Ordering::Relaxed);
             let ask = async {
-                // A peer that reads nothing is not asked; it will be found silent.
+                // If the peer is not reading, the ping blocks, and the keep-alive timer closes the
+                // connection.
                 if !heard {
                     let _closed = outbox.send(frames::simple(CommandPing {})).await;
                 }
@@ -348,7 +350,7 @@ impl Liveness {
                 () = tokio::time::sleep(limits.keep_alive) => {}
             }
             if !heard && !self.heard.load(Ordering::Relaxed) {
-                return "it gave no sign of life";
+                return "keep-alive timeout: the peer did not respond to PING";
             }
         }
     }

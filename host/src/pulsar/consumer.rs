@@ -1,4 +1,5 @@
-//! SUBSCRIBE, FLOW, UNSUBSCRIBE, CLOSE_CONSUMER, and the task that sends what is delivered.
+//! Handlers for SUBSCRIBE, FLOW, UNSUBSCRIBE and CLOSE_CONSUMER, and the task that sends a consumer's
+//! deliveries.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use super::producer::too_many;
 use super::schema;
 use crate::metrics::Metrics;
 
-/// What a client that counts no epochs may send for one: −1.
+/// The consumer epoch that a client without epoch support may send: −1.
 pub(super) const NO_EPOCH: u64 = u64::MAX;
 
 /// The protocol version that introduced ACTIVE_CONSUMER_CHANGE.
@@ -39,26 +40,27 @@ pub(super) struct Consuming {
     pub(super) topic: TopicName,
     pub(super) subscription: String,
     is_reader: bool,
-    /// Its client acknowledges everything below this id without showing it: Go's does after a seek.
+    /// The client acknowledges messages below this position without passing them to the application. The Go
+    /// client does this after a seek.
     pub(super) discards_below: Option<Position>,
-    /// Sends what is delivered; ends when the broker closes the consumer.
+    /// The task that sends deliveries. It ends when the broker closes the consumer.
     delivering: JoinHandle<()>,
-    /// Set once that has ended: nothing is sent for the consumer any more, CLOSE_CONSUMER included.
+    /// Cancelled once the delivery task has sent everything for the consumer, including CLOSE_CONSUMER.
     told: CancellationToken,
-    /// The client has asked for the end itself, and is not to be told of it.
+    /// Set when the client itself requested the close, so that it gets no CLOSE_CONSUMER.
     asked_to_end: Arc<AtomicBool>,
 }
 
 impl Consuming {
-    /// Resolves when the client of a closed consumer has been told.
+    /// Returns a future that completes once the client has been notified that its consumer was closed.
     pub(super) fn told(&self) -> WaitForCancellationFutureOwned {
         self.told.clone().cancelled_owned()
     }
 
-    /// Gives it back to the broker. What was not acknowledged will be delivered again.
+    /// Closes the consumer in the broker. Unacknowledged messages will be redelivered.
     pub(super) async fn close(self) {
         self.delivering.abort();
-        // Aborted is what it should be: nothing is sent for it after this.
+        // The cancellation error is expected. Nothing is sent for the consumer after this.
         let _aborted = self.delivering.await;
     }
 }
@@ -69,8 +71,8 @@ impl Connection<'_> {
         if self.consumers.get(&id).is_some_and(|known| !known.consumer.is_closed()) {
             return Ok(self.answers.answer(frames::success(request_id)).await?);
         }
-        // Kept until the next one is there: a reader's subscription lives as long as its consumers, and the
-        // broker closes them when it moves the cursor.
+        // Keep the closed consumer until its replacement exists: a reader's subscription lives only as long
+        // as its consumers, and the broker closes them on a seek.
         let closed = self.consumers.remove(&id);
         let (consuming, refused) = match self.new_consumer(request, closed.as_ref()).await {
             Ok(consuming) => (Some(consuming), None),
@@ -87,13 +89,13 @@ impl Connection<'_> {
             (None, None) => {}
         }
         match refused {
-            // Nothing is delivered before FLOW, which clients send after this.
+            // Nothing is delivered before FLOW, which clients send after this response.
             None => Ok(self.answers.answer(frames::success(request_id)).await?),
             Some(refused) => self.refuse(request_id, refused).await,
         }
     }
 
-    /// `before` is what the consumer was until the broker closed it.
+    /// Creates a consumer. `previous` is the consumer with the same ID that the broker closed, if any.
     async fn new_consumer(
         &self,
         request: CommandSubscribe,
@@ -105,7 +107,8 @@ impl Connection<'_> {
             SubType::Failover => SubscriptionType::Failover,
             SubType::KeyShared => SubscriptionType::KeyShared,
         };
-        // No topic is ever compacted: who asks for what compaction has left gets all, as from Pulsar before the first one.
+        // weir never compacts topics, so `readCompacted` reads all messages, as in Pulsar before the first
+        // compaction.
         if request.read_compacted()
             && !matches!(kind, SubscriptionType::Exclusive | SubscriptionType::Failover)
         {
@@ -124,14 +127,15 @@ impl Connection<'_> {
         }
         let name = TopicName::new(&request.topic)?;
         let durable = request.durable();
-        // After a seek, other consumers name a start message, too.
+        // After a seek, consumers other than readers also send a start message ID.
         let has_start = before.map_or(request.start_message_id.is_some(), |before| before.is_reader);
         let is_reader = !durable && kind == SubscriptionType::Exclusive && has_start;
         let metadata = frames::properties(request.metadata.clone());
         let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
         let priority = request.priority_level();
         let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
-        // See `Successor`: who says nothing and comes back has not asked for a new topic.
+        // A reconnecting client that omits the flag has not asked to recreate the topic. See
+        // `TopicRecreated`.
         let is_silent = request.force_topic_creation.is_none();
         let create = request.force_topic_creation() && !(is_silent && before.is_some());
         let topic = self.service.broker.topic(&name, create).await?;
@@ -144,7 +148,7 @@ impl Connection<'_> {
             }
         };
         let start = match before {
-            // All that is in a later topic of the name came after the consumer did.
+            // The topic was recreated, so all its messages are newer than the consumer.
             Some(before) if !before.consumer.consumes(&topic) => Start::Earliest,
             _ => start(&request),
         };
@@ -196,9 +200,9 @@ impl Connection<'_> {
 
     pub(super) fn flow(&self, request: &CommandFlow) -> Result<(), Ended> {
         if request.message_permits == 0 {
-            return Err(Ended::Violation("FLOW came with no permits".into()));
+            return Err(Ended::Violation("FLOW has zero permits".into()));
         }
-        // A consumer that is not there was closed while this was under way.
+        // An unknown consumer was closed while this command was in flight.
         if let Some(consuming) = self.consumers.get(&request.consumer_id) {
             consuming.consumer.flow(request.message_permits);
         }
@@ -211,7 +215,7 @@ impl Connection<'_> {
         };
         consuming.asked_to_end.store(true, Ordering::Relaxed);
         match consuming.consumer.unsubscribe(request.force()).await {
-            // It may have gone with its topic.
+            // The subscription may have been deleted with its topic.
             Ok(()) | Err(BrokerError::SubscriptionNotFound(_)) => {
                 consuming.close().await;
                 Ok(self.answers.answer(frames::success(request.request_id)).await?)
@@ -224,7 +228,7 @@ impl Connection<'_> {
         }
     }
 
-    /// A consumer that is not there was closed already.
+    /// Handles CLOSE_CONSUMER. An unknown consumer is treated as already closed.
     pub(super) async fn close_consumer(&mut self, request: CommandCloseConsumer) -> Result<(), Ended> {
         if let Some(consuming) = self.consumers.remove(&request.consumer_id) {
             consuming.consumer.end();
@@ -234,7 +238,7 @@ impl Connection<'_> {
     }
 }
 
-/// The ranges of hashes that a consumer of a key-shared subscription names; `None`: the broker shares the keys.
+/// Returns the sticky hash ranges of a Key_Shared consumer, or `None` if the broker assigns the keys.
 fn key_ranges(meta: &KeySharedMeta) -> Option<Result<KeyRanges, Refused>> {
     if meta.key_shared_mode() != KeySharedMode::Sticky {
         return None;
@@ -242,15 +246,15 @@ fn key_ranges(meta: &KeySharedMeta) -> Option<Result<KeyRanges, Refused>> {
     let range = |range: &IntRange| {
         let ends = KeyHash::try_from(range.start).ok().zip(KeyHash::try_from(range.end).ok());
         ends.filter(|(start, end)| start <= end).map(|(start, end)| start..=end).ok_or_else(|| {
-            let text = format!("no range of keys: {}-{}, expected 0 to 65535", range.start, range.end);
+            let text = format!("invalid key hash range {}-{}: expected ascending bounds from 0 to 65535", range.start, range.end);
             Refused::new(ServerError::ConsumerAssignError, text)
         })
     };
     Some(meta.hash_ranges.iter().map(range).collect())
 }
 
-/// Where a new subscription begins. A start message is where a reader begins: its whole entry is
-/// delivered, and the client leaves out what lies before the message.
+/// Returns the start position of a new subscription. For a reader's start message, the whole entry is
+/// delivered and the client skips the earlier messages in it.
 fn start(request: &CommandSubscribe) -> Start {
     match &request.start_message_id {
         _ if request.start_message_rollback_duration_sec() > 0 => {
@@ -266,7 +270,7 @@ fn start(request: &CommandSubscribe) -> Start {
     }
 }
 
-/// Where a message id points, when a client says by it where to begin.
+/// The position that a message ID denotes in SUBSCRIBE or SEEK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Earliest,
@@ -275,8 +279,8 @@ pub(super) enum Place {
 }
 
 pub(super) fn place(id: &MessageIdData) -> Place {
-    // On the wire, earliest is -1:-1 and latest the largest signed number, twice. An entry of -1 lies before
-    // the first one of its ledger, and so do the other negative ones, which are aliases.
+    // On the wire, earliest is -1:-1, and latest has `i64::MAX` in both fields. Entry -1 precedes the first
+    // entry of its ledger, and so do the other negative entry IDs, which are aliases.
     const LATEST: u64 = i64::MAX as u64;
     let id = id.first_chunk_message_id.as_deref().unwrap_or(id);
     match (id.ledger_id, id.entry_id) {
@@ -292,7 +296,7 @@ fn seconds_ago(seconds: u64) -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX).saturating_sub(seconds.saturating_mul(1000))
 }
 
-/// The task of one consumer.
+/// The task that sends one consumer's deliveries.
 struct Sending {
     consumer_id: u64,
     partition: i32,
@@ -302,23 +306,24 @@ struct Sending {
     knows_active_notices: bool,
 }
 
-/// Resolves when there is a topic of a consumer's topic's name. Of a client that does not say whether a consumer may bring
-/// a topic into being: C++ ones, and those built on them.
+/// Completes when a consumer's deleted topic is created again. Used for clients that omit
+/// `force_topic_creation`: the C++ client and its wrappers.
 ///
-/// Told that its consumer is closed, such a client comes back at once, and in Pulsar a deleted topic is there
-/// again. Were it refused, it would come again and again, and its consumer of a pattern would fail as a whole
-/// when it finds the topic missing from a list: it can only unsubscribe where it is connected. So it is told when
-/// there is something to come back to.
+/// Such a client resubscribes immediately after CLOSE_CONSUMER, which in Pulsar recreates the deleted topic.
+/// If weir rejected the request, the client would retry forever, and a pattern consumer would fail entirely
+/// on finding the topic missing from a listing, because it can only unsubscribe while connected. weir
+/// therefore delays CLOSE_CONSUMER until the topic exists again.
 type Successor = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Sending {
-    /// `told` is dropped when nothing more is sent about this end of the consumer.
+    /// Sends deliveries until the consumer closes. `notified` is dropped once nothing more will be sent about
+    /// the close.
     async fn run(self, mut deliveries: Deliveries, successor: Option<Successor>, told: DropGuard) {
         let mut active = deliveries.active();
         loop {
             let delivery = tokio::select! {
                 biased;
-                // Ends with the consumer, of which the next delivery tells.
+                // The channel closes with the consumer, which `deliveries` then reports.
                 Ok(()) = active.changed(), if self.knows_active_notices => {
                     let is_active = *active.borrow_and_update();
                     if self.tell_active(is_active).await.is_err() {
@@ -336,7 +341,7 @@ impl Sending {
         self.tell_closed(deliveries, successor, told).await;
     }
 
-    /// Whether it is the consumer that gets everything, of a failover subscription.
+    /// Tells the client whether it is the active consumer of a Failover subscription.
     async fn tell_active(&self, is_active: Option<bool>) -> Result<(), Closed> {
         let change = CommandActiveConsumerChange { consumer_id: self.consumer_id, is_active };
         self.outbox.send(frames::simple(change)).await
@@ -358,12 +363,12 @@ impl Sending {
         };
         self.metrics.delivered_messages.inc_by(u64::from(delivery.messages));
         self.metrics.delivered_bytes.inc_by(delivery.entry.len() as u64);
-        // Some clients take the first bytes of any entry for a checksum.
+        // Some clients interpret the first bytes of every entry as a checksum.
         let entry = deliverable(&delivery.entry).unwrap_or(delivery.entry);
         self.outbox.deliver(frames::message(command, entry), delivery.held).await
     }
 
-    /// The broker has closed the consumer.
+    /// Notifies the client that the broker has closed the consumer.
     async fn tell_closed(self, deliveries: Deliveries, successor: Option<Successor>, told: DropGuard) {
         if self.asked_to_end.load(Ordering::Relaxed) {
             return;
@@ -388,7 +393,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_begin_where_their_message_id_says() {
+    fn message_id_maps_to_start_position() {
         let id = |ledger_id, entry_id| MessageIdData { ledger_id, entry_id, ..MessageIdData::default() };
         assert_eq!(place(&id(u64::MAX, u64::MAX)), Place::Earliest);
         assert_eq!(place(&id(i64::MAX as u64, i64::MAX as u64)), Place::Latest);

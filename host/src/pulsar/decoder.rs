@@ -1,4 +1,4 @@
-//! What the broker must know of Pulsar's entries: the decoder it is handed, over `weir-wire`.
+//! Pulsar entry decoder: implements the broker's [`EntryDecoder`] with `weir-wire`.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -13,20 +13,20 @@ use weir_broker::{
 use weir_extension::{Field, Properties};
 use weir_wire::pulsar::entry::{self, Entry, EntryError, Message, OpenEntry};
 
-/// Reads Pulsar's entries.
+/// Decoder for Pulsar entries.
 pub(crate) struct PulsarEntries {
-    /// The most bytes that an entry is unpacked to.
+    /// Maximum decompressed size of an entry in bytes.
     limit: usize,
     max_message_size: usize,
 }
 
-/// How much larger than a message may be an entry may become when it is unpacked. Producers bound the
-/// size of a batch by what it has after packing.
+/// Maximum decompressed size of an entry, as a multiple of the maximum message size. Producers limit a batch
+/// by its compressed size.
 pub(crate) const MOST_UNPACKED: usize = 8;
 
 impl PulsarEntries {
-    /// A decoder of entries of at most `max_message_size` bytes as sent. An entry that unpacks to more
-    /// than eight times that is one that cannot be read.
+    /// Creates a decoder for entries of at most `max_message_size` bytes on the wire. An entry that
+    /// decompresses to more than eight times that size is treated as unreadable.
     pub(crate) fn new(max_message_size: usize) -> Self {
         Self { limit: max_message_size.saturating_mul(MOST_UNPACKED), max_message_size }
     }
@@ -46,7 +46,8 @@ impl EntryDecoder for PulsarEntries {
         Ok(Box::new(Opened { payload_error, ..self.opened(entry) }))
     }
 
-    /// A batch of several may have many more messages than bytes would tell, and what is packed may be anything.
+    /// Opens only uncompressed entries with one message. For other entries, the stored size does not bound
+    /// the number of messages or the decompressed size.
     fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
         let entry = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_packed())?;
         Some(Box::new(self.opened(entry.open(self.limit).ok()?)))
@@ -67,7 +68,7 @@ impl EntryDecoder for PulsarEntries {
     fn head(&self, entry: &Bytes) -> Head {
         let entry::Head { deliver_at, chunk } = entry::head(entry);
         let piece = chunk.map(|chunk| Piece {
-            message: murmur3_x64_128(&mut &*chunk.uuid, 0).expect("a slice can be read"),
+            message: murmur3_x64_128(&mut &*chunk.uuid, 0).expect("reading from a slice cannot fail"),
             is_first: chunk.nth == 0,
             is_last: chunk.nth.checked_add(1) == Some(chunk.chunks),
         });
@@ -76,7 +77,7 @@ impl EntryDecoder for PulsarEntries {
 
     fn sequence(&self, entry: &Bytes) -> Option<(String, Sequence)> {
         let entry = Entry::parse(entry).ok()?;
-        // All chunks of a message have its number.
+        // All chunks of a message share its sequence ID.
         let sequence = Sequence { last: entry.last_sequence_id(), is_whole: entry.is_last_chunk() };
         Some((entry.producer_name().to_owned(), sequence))
     }
@@ -86,22 +87,22 @@ impl EntryDecoder for PulsarEntries {
     }
 }
 
-/// The slot of an entry's key, of 65,536: by the ordering key, else the partition key, else, so that entries without a
-/// key are shared evenly, by what is different in each.
+/// Returns the hash slot (0 to 65,535) of an entry's key. Uses the ordering key, then the partition key, then
+/// producer name and sequence ID, which spreads entries without a key evenly.
 ///
 /// Source: Pulsar `Commands.peekStickyKey`, `Murmur3_32Hash`, `StickyKeyConsumerSelector`.
 fn key_hash(entry: &Entry) -> KeyHash {
     let key: Cow<'_, [u8]> = match (entry.ordering_key(), entry.key()) {
         (Some(key), _) => Cow::Borrowed(key),
         (None, Some(key)) if entry.key_is_base64() => {
-            // What is no base64 is a key all the same.
+            // A key that is not valid base64 is used as it is.
             BASE64_STANDARD.decode(key).map_or(Cow::Borrowed(key.as_bytes()), Cow::Owned)
         }
         (None, Some(key)) => Cow::Borrowed(key.as_bytes()),
         (None, None) => format!("{}-{}", entry.producer_name(), entry.sequence_id()).into_bytes().into(),
     };
-    let hash = murmur3_32(&mut &*key, 0).expect("a slice can be read");
-    // Pulsar takes the hash without its sign, and of that the rest by 65,536.
+    let hash = murmur3_32(&mut &*key, 0).expect("reading from a slice cannot fail");
+    // Pulsar clears the sign bit of the hash and takes the remainder modulo 65,536.
     (hash & 0xffff) as KeyHash
 }
 
@@ -120,7 +121,8 @@ struct Opened {
 }
 
 impl Opened {
-    /// Refuses a reduced batch that clients could not receive: it may be compressed less well than its producer's.
+    /// Rejects a filtered batch that is too large for clients. It may compress less well than the producer's
+    /// batch.
     fn deliverable(&self, reduced: Result<Bytes, EntryError>) -> Result<Bytes, DecodeError> {
         let reduced = reduced.map_err(|error| unreadable(&error))?;
         let limit = self.max_message_size.max(self.entry.entry().stored_bytes());
@@ -150,7 +152,7 @@ impl OpenedEntry for Opened {
         let messages = || entry.messages();
         let Some(any) = messages().next() else { return };
         let first = view.append(messages().len());
-        // What no filter reads costs nothing to offer: only then is it looked for.
+        // Check for duplicate property names only if a filter reads properties.
         if view.reads_properties() && messages().any(|message| message.may_repeat_a_name()) {
             let lists: Vec<Vec<(&str, &str)>> = messages().map(|message| last_of_each(&message)).collect();
             view.fill_properties(first, lists.iter().map(Vec::as_slice));
@@ -186,7 +188,7 @@ impl OpenedEntry for Opened {
     }
 }
 
-/// The properties of a message of which no two have one name, where they lie in the entry.
+/// The properties of a message without duplicate names, borrowed from the entry.
 struct InPlace<'a>(Message<'a>);
 
 impl<'a> Properties<'a> for InPlace<'a> {
@@ -206,8 +208,8 @@ impl<'a> Properties<'a> for InPlace<'a> {
     }
 }
 
-/// The properties of a message; of a name that came more than once the last one stands, as in Pulsar's clients,
-/// whose maps hold no name twice: but anybody may send one.
+/// Returns the properties of a message, keeping the last value of a duplicate name as Pulsar's clients do.
+/// They never send duplicates, but other producers may.
 fn last_of_each<'a>(message: &Message<'a>) -> Vec<(&'a str, &'a str)> {
     let mut properties: Vec<(&str, &str)> = message.properties().collect();
     properties.reverse();
@@ -217,7 +219,7 @@ fn last_of_each<'a>(message: &Message<'a>) -> Vec<(&'a str, &'a str)> {
     properties
 }
 
-/// Times and sequence ids are far below 2^63; what is not was made up, and becomes the largest.
+/// Converts a time or sequence ID to `i64`. Real values are far below 2^63, so larger ones saturate.
 fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -234,7 +236,7 @@ mod tests {
 
     use super::*;
 
-    /// A batch whose messages have these properties.
+    /// Builds a batch whose messages have these properties.
     fn batch(messages: &[&[(&str, &str)]]) -> Bytes {
         let mut batch = BatchBuilder::new();
         for sent in messages {
@@ -244,7 +246,7 @@ mod tests {
         batch.finish(MessageMetadata::default(), CompressionType::None).unwrap()
     }
 
-    /// What is seen of the property `name` of each message, in both forms of a view.
+    /// Asserts the value of property `name` for each message, in both view formats.
     #[track_caller]
     fn check(messages: &[&[(&str, &str)]], name: &str, expected: &[Option<&str>]) {
         let topic = TopicName::new("t").unwrap();
@@ -260,7 +262,8 @@ mod tests {
         }
     }
 
-    /// Key, ordering key, publish time, event time, producer and sequence id of each message, in both forms of a view.
+    /// Asserts the key, ordering key, publish time, event time, producer and sequence ID of each message, in
+    /// both view formats.
     #[track_caller]
     fn check_metadata(entry: &Bytes, expected: &[[Cell<'_>; 6]]) {
         use Field::{EventTime, Key, OrderingKey, Producer, PublishTime, SequenceId};
@@ -268,7 +271,7 @@ mod tests {
         let opened = PulsarEntries::new(1 << 20).open(entry).unwrap();
         let fields: Arc<[Field]> = [Key, OrderingKey, PublishTime, EventTime, Producer, SequenceId].into();
         for mut view in [Messages::new(fields.clone()), Messages::for_components(fields)] {
-            // Twice, since an entry is seldom the first of its view.
+            // Add the entry twice, since an entry is rarely the first in its view.
             opened.view(&topic, &mut view);
             opened.view(&topic, &mut view);
             assert_eq!(view.len(), 2 * expected.len());
@@ -280,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_reach_the_view_of_a_single_message_and_of_a_batch() {
+    fn view_has_metadata_of_single_messages_and_batches() {
         use Cell::{Missing, Number, Text};
         let outer = MessageMetadata {
             partition_key: Some("key".into()),
@@ -310,13 +313,13 @@ mod tests {
     }
 
     #[test]
-    fn only_one_message_that_is_not_packed_is_opened_ahead() {
+    fn only_uncompressed_single_messages_are_opened_ahead() {
         let ahead = |entry: &Bytes| PulsarEntries::new(1 << 20).open_ahead(entry).map(|it| it.is_batch());
         assert_eq!(ahead(&entry::write(&MessageMetadata::default(), b"")), Some(false));
         assert_eq!(ahead(&batch(&[&[]])), Some(true));
         let two = batch(&[&[], &[]]);
         assert_eq!(ahead(&two), None);
-        // It says that it has one, and has as many as are left of it.
+        // The metadata claims one message, but lists two compacted indices.
         let (num_messages_in_batch, compacted_batch_indexes) = (Some(1), vec![0, 1]);
         let lie =
             MessageMetadata { num_messages_in_batch, compacted_batch_indexes, ..MessageMetadata::default() };
@@ -327,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_the_slots_that_pulsar_gives_them() {
+    fn key_hashes_match_pulsar() {
         let of =
             |key: &str| MessageMetadata { partition_key: Some(key.into()), ..MessageMetadata::default() };
         let key_hash = |metadata: &MessageMetadata| PulsarEntries::new(0).key(&entry::write(metadata, b""));
@@ -341,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_property_of_a_name_stands() {
+    fn last_duplicate_property_wins() {
         check(
             &[&[("a", "1"), ("b", "2"), ("a", "3"), ("a", "4")], &[("b", "5"), ("a", "6")]],
             "a",
@@ -351,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_look_alike_are_told_apart() {
+    fn similar_property_names_are_distinguished() {
         let names: Vec<String> = (0..200).map(|n| format!("p{n:03}x")).collect();
         let sent: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), name.as_str())).collect();
         for name in &names {

@@ -1,19 +1,20 @@
-//! What a failure is called on the wire. All answers of this protocol get their code here.
+//! Error mapping for the Pulsar protocol. Every error response gets its code here.
 
 use weir_broker::{BrokerError, StoreError};
 use weir_extension::NameError;
 use weir_listing::ListError;
 use weir_wire::pulsar::ServerError;
 
-/// Error texts quote the request. They are cut so that their frame fits the smallest `limits.max-message-size`.
+/// Maximum length of an error message. Messages quote the request, so they are truncated to fit a frame at
+/// the smallest `limits.max-message-size`.
 const MAX_TEXT_BYTES: usize = 10_000;
 
-/// A request is answered with this instead of what it asked for.
+/// The error response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
-    /// What the client's code branches on.
+    /// The error code, on which clients branch.
     pub(super) code: ServerError,
-    /// What a person reads.
+    /// The human-readable error message.
     pub(super) text: String,
 }
 
@@ -27,23 +28,23 @@ impl Refused {
         Self { code, text }
     }
 
-    /// Whatever belongs to a transaction.
+    /// Returns the error for any transactional request.
     pub(super) fn transactions() -> Self {
-        Self::new(ServerError::NotAllowedError, "transactions are not served")
+        Self::new(ServerError::NotAllowedError, "transactions are not supported")
     }
 
-    /// A subscription whose state is to be replicated to other clusters.
+    /// Returns the error for a replicated subscription.
     pub(super) fn replication() -> Self {
-        let text = "geo-replication is not served: subscribe without replicateSubscriptionState";
+        let text = "geo-replication is not supported: subscribe without replicateSubscriptionState";
         Self::new(ServerError::NotAllowedError, text)
     }
 
-    /// A request that cannot succeed as it is. Clients do not retry this code.
+    /// Returns the error for a request that can never succeed. Clients do not retry this code.
     pub(super) fn not_allowed(text: impl Into<String>) -> Self {
         Self::new(ServerError::NotAllowedError, text)
     }
 
-    /// A consumer that this connection does not have. Pulsar says `MetadataError`.
+    /// Returns the error for an unknown consumer ID. Pulsar also uses `MetadataError`.
     pub(super) fn no_consumer() -> Self {
         Self::new(ServerError::MetadataError, "Consumer not found")
     }
@@ -51,14 +52,15 @@ impl Refused {
 
 impl From<NameError> for Refused {
     fn from(error: NameError) -> Self {
-        // Pulsar has no code for a malformed namespace, and this one says what is wrong.
+        // Pulsar has no code for a malformed namespace, and this one is the closest.
         Self::new(ServerError::InvalidTopicName, error.to_string())
     }
 }
 
 impl Refused {
-    /// The error for a topic's name in PARTITIONED_METADATA, the first request that clients make for a topic. The C++
-    /// client retries `InvalidTopicName` until it times out, so weir's own limit on names gets a final code.
+    /// Maps an invalid topic name in PARTITIONED_METADATA, the first request that clients make for a topic.
+    /// The C++ client retries `InvalidTopicName` until it times out, so weir's own length limit gets a
+    /// non-retryable code.
     pub(super) fn of_partitions(error: NameError) -> Self {
         if error.is_too_long { Self::not_allowed(error.to_string()) } else { error.into() }
     }
@@ -71,7 +73,7 @@ impl From<BrokerError> for Refused {
 }
 
 impl Refused {
-    /// What a SEND is answered with. Whatever kept it from being stored, the client is to send it again.
+    /// Maps a failed SEND. Every storage error gets a code that makes the client resend the message.
     pub(super) fn of_send(error: BrokerError) -> Self {
         match error {
             BrokerError::Storage(_) => Self::new(ServerError::PersistenceError, error.to_string()),
@@ -87,7 +89,7 @@ impl From<ListError> for Refused {
             | ListError::TooManyWaiting { .. }
             | ListError::NoRoom { .. } => ServerError::TooManyRequests,
             ListError::Stopped => ServerError::ServiceNotReady,
-            // Pulsar's for whatever its listing plug-in throws, and for patterns that do not compile.
+            // Pulsar uses this code for any exception from its listing plugin, and for invalid patterns.
             _ => ServerError::MetadataError,
         };
         Self::new(code, error.to_string())
@@ -95,7 +97,7 @@ impl From<ListError> for Refused {
 }
 
 impl Refused {
-    /// What a watch is refused with. Pulsar's words, where clients or people may know them.
+    /// Maps a failed topic list watch. Uses Pulsar's wording, which clients and operators may rely on.
     pub(super) fn of_watch(error: ListError) -> Self {
         let code = match &error {
             ListError::BadPattern { reason, .. } => {
@@ -114,7 +116,7 @@ impl Refused {
 fn code(error: &BrokerError) -> ServerError {
     match error {
         BrokerError::TopicNotFound(_) => ServerError::TopicNotFound,
-        // Pulsar: "Namespace not found" comes out of its metadata store.
+        // In Pulsar, "Namespace not found" comes from the metadata store.
         BrokerError::NamespaceNotFound(_) | BrokerError::TenantNotFound(_) => ServerError::TopicNotFound,
         BrokerError::SubscriptionNotFound(_) => ServerError::SubscriptionNotFound,
         BrokerError::ProducerBusy(_) => ServerError::ProducerBusy,
@@ -128,7 +130,7 @@ fn code(error: &BrokerError) -> ServerError {
             ServerError::NotAllowedError
         }
         BrokerError::TooMany(_) => ServerError::TooManyRequests,
-        // Clients come again, by themselves, after ever longer pauses.
+        // Clients retry this code automatically, with backoff.
         BrokerError::Closing(_) | BrokerError::Storage(StoreError::Paused(_)) => ServerError::ServiceNotReady,
         BrokerError::Storage(_) => ServerError::PersistenceError,
         _ => ServerError::UnknownError,
@@ -142,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_those_that_clients_branch_on() {
+    fn broker_errors_map_to_pulsar_codes() {
         let text = String::new;
         for (error, code) in [
             (BrokerError::TopicNotFound(text()), ServerError::TopicNotFound),
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_store_sends_producers_away_and_has_messages_sent_again() {
+    fn paused_store_maps_to_retryable_codes() {
         let paused = || {
             let retry_in = std::time::Duration::from_secs(3);
             BrokerError::Storage(StoreError::Paused(Paused { cause: "no space".into(), retry_in }))
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_is_told_with_its_reason() {
+    fn invalid_name_error_quotes_the_name() {
         let error = weir_extension::TopicName::new("x://y").unwrap_err();
         let refused = Refused::from(error);
         assert_eq!(refused.code, ServerError::InvalidTopicName);

@@ -1,4 +1,4 @@
-//! Commands to frames on their way out.
+//! Encoding of outbound commands as frames.
 
 use bytes::{Bytes, BytesMut};
 use weir_wire::pulsar::command::{Command, CommandError, CommandMessage, CommandSuccess, KeyValue};
@@ -10,25 +10,26 @@ use super::Service;
 use super::outbox::Outgoing;
 use crate::kept::keeping;
 
-/// The largest frame that clients accept, its length field included. They close a connection that sends a larger one.
+/// Returns the maximum frame size that clients accept, including the length field. They close the connection
+/// on a larger frame.
 pub(super) fn max_frame_bytes(service: &Service) -> usize {
     service.limits.max_message_size.bytes() + FRAME_PADDING
 }
 
-/// The frame of a command alone.
+/// Encodes a command without a payload.
 pub(super) fn simple(command: impl Into<Command>) -> Outgoing {
     let mut head = BytesMut::new();
     frame::encode(&command.into(), &mut head);
     Outgoing::from(head.freeze())
 }
 
-/// The same frame, which now holds `kept` until it has been written.
+/// Attaches `guard` to a frame, to be dropped once the frame has been written.
 pub(super) fn holding(frame: Outgoing, kept: impl Send + 'static) -> Outgoing {
     Outgoing { head: keeping(frame.head, kept), body: frame.body }
 }
 
-/// The frame of a command with names in the field `tag` of its body, written once from where they lie. It keeps
-/// `kept` until it is written.
+/// Encodes a command with `names` in field `tag` of its body, without an intermediate copy. `guard` is
+/// dropped once the frame has been written.
 pub(super) fn with_names<'n>(
     command: impl Into<Command>,
     tag: u32,
@@ -40,24 +41,24 @@ pub(super) fn with_names<'n>(
     Outgoing::from(keeping(head.freeze(), kept))
 }
 
-/// The frame of a delivery; the entry is shared, not copied.
+/// Encodes a delivery. The entry is shared, not copied.
 pub(super) fn message(command: CommandMessage, entry: Bytes) -> Outgoing {
     let mut head = BytesMut::new();
     frame::encode_header(&command.into(), entry.len(), &mut head);
     Outgoing { head: head.freeze(), body: entry }
 }
 
-/// "Done."
+/// Encodes a SUCCESS response.
 pub(super) fn success(request_id: u64) -> Outgoing {
     simple(CommandSuccess { request_id, schema: None })
 }
 
-/// "No", for one request.
+/// Encodes an ERROR response.
 pub(super) fn error(request_id: u64, error: ServerError, message: String) -> Outgoing {
     simple(CommandError { request_id, error: error as i32, message })
 }
 
-/// Properties as the rooms below take them; the last one of a name stands, as in Pulsar.
+/// Converts protocol properties to a map. The last value of a duplicate name wins, as in Pulsar.
 pub(super) fn properties(pairs: Vec<KeyValue>) -> BTreeMap<String, String> {
     pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()
 }

@@ -1,4 +1,4 @@
-//! CONNECT.
+//! Handler for CONNECT.
 
 use tracing::{debug, info};
 use weir_wire::pulsar::PROTOCOL_VERSION;
@@ -8,17 +8,17 @@ use super::client_kind::ClientKind;
 use super::connection::{Connection, Ended};
 use super::frames;
 
-/// Clients show it in their logs; C++ ones fail without it.
+/// Clients log this version, and the C++ client fails without it.
 const SERVER_VERSION: &str = concat!("Pulsar Server (weir ", env!("CARGO_PKG_VERSION"), ")");
 
-/// How much of what a client calls itself is logged.
+/// Maximum number of characters of the client version that are logged.
 const MAX_SHOWN: usize = 100;
 
 impl Connection<'_> {
-    /// Greets. There is no authentication yet: whoever reaches the port is served.
+    /// Handles CONNECT. There is no authentication: any client that reaches the port is served.
     pub(super) async fn connect(&mut self, request: CommandConnect) -> Result<(), Ended> {
         if self.greeted {
-            return Err(Ended::Violation("a second CONNECT came".into()));
+            return Err(Ended::Violation("received a second CONNECT".into()));
         }
         let protocol = request.protocol_version.unwrap_or(0).min(PROTOCOL_VERSION);
         let client: String = request.client_version.chars().take(MAX_SHOWN).collect();
@@ -27,8 +27,8 @@ impl Connection<'_> {
         self.origin.client_version.clone_from(&client);
         self.client.version = client;
         if let Some(broker) = request.proxy_to_broker_url {
-            // There is one broker, and the client has reached it.
-            debug!(broker, "asked to go through us to a broker");
+            // There is only one broker, and the client has already reached it.
+            debug!(broker, "the client asked to be proxied to a broker");
         }
         let max_message_size = self.service.limits.max_message_size.bytes();
         let connected = CommandConnected {
@@ -43,7 +43,7 @@ impl Connection<'_> {
             }),
         };
         self.greeted = true;
-        // Not by the lane: nothing may precede it, and a PONG does not wait for lanes.
+        // Bypass the response queue: CONNECTED must be the first frame, and PONG also bypasses the queue.
         Ok(self.outbox.send(frames::simple(connected)).await?)
     }
 }

@@ -1,6 +1,8 @@
-//! A stored entry as Pulsar's admin REST shows one: its payload, unpacked, and what its producer said of it in headers.
+//! REST representation of a stored entry, as in Pulsar's admin API: the decompressed payload as the body, and
+//! the metadata as headers.
 //!
-//! Source: Pulsar's `PersistentTopicsBase.generateResponseWithEntry`, and what its admin client reads.
+//! Source: Pulsar's `PersistentTopicsBase.generateResponseWithEntry`, and the headers that its admin client
+//! reads.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,13 +15,13 @@ use weir_wire::pulsar::entry::{BatchBuilder, Entry};
 
 use super::decoder::{MOST_UNPACKED, unreadable};
 
-/// Names and values.
+/// HTTP header names and values.
 pub(crate) type Headers = Vec<(&'static str, String)>;
 
-/// Headers and body. An encrypted payload is given as it is stored.
+/// Returns the headers and body for an entry. An encrypted payload is returned as stored.
 ///
 /// # Errors
-/// With a sentence, when the entry cannot be read.
+/// With an error message, when the entry cannot be decoded.
 pub(crate) fn as_http(entry: &Bytes, max_message_size: usize) -> Result<(Headers, Bytes), String> {
     let parsed = Entry::parse(entry).map_err(|error| unreadable(&error).to_string())?;
     let metadata = parsed.metadata().map_err(|error| unreadable(&error).to_string())?;
@@ -34,8 +36,9 @@ pub(crate) fn as_http(entry: &Bytes, max_message_size: usize) -> Result<(Headers
         let since = Duration::from_millis(millis.min(LAST_MOMENT));
         humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
     };
-    // The client knows the header of properties by its capitals, which are not sent; those of a batch's messages lie in
-    // the payload. So a message with properties is shown as a batch of one.
+    // The client matches the properties header case-sensitively, but header names are sent in lower case. A
+    // batch carries its properties in the payload, so a message with properties is returned as a batch of
+    // one.
     let is_plain = !is_encrypted && !parsed.is_batch() && !parsed.is_chunk() && !parsed.is_marker();
     let (payload, messages) = if is_plain && !metadata.properties.is_empty() {
         let mut batch = BatchBuilder::new();

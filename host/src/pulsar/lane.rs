@@ -1,8 +1,8 @@
-//! Answers in the order in which they were asked for, whatever the time each takes.
+//! Ordered response queue: sends responses in request order, however long each takes to compute.
 //!
-//! A connection has a lane for answers with a request id, and one for receipts. So a slow listing
-//! holds back the answers asked for after it, and no receipt and no message. What may wait for filters has a lane where
-//! nothing waits for what is before it.
+//! A connection has one queue for responses with a request ID and another for send receipts. A slow listing
+//! therefore delays later responses, but no receipts or messages. Requests that may wait for filters use an
+//! unordered queue.
 
 use std::pin::Pin;
 
@@ -11,21 +11,21 @@ use tokio::task::JoinSet;
 
 use super::outbox::{Closed, Outbox, Outgoing, ResponseLimit};
 
-/// What becomes an answer; `None`: there is nothing to say after all.
+/// A future that produces a response, or `None` if nothing needs to be sent.
 type Answer = Pin<Box<dyn Future<Output = Option<Outgoing>> + Send>>;
 
-/// The asking end. Cheap to clone.
+/// The sending end of a response queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Lane {
     queue: mpsc::Sender<Answer>,
-    /// Bounds the answers that wait here already encoded.
+    /// Limits the bytes of already encoded responses in the queue.
     encoded: ResponseLimit,
     outbox: Outbox,
 }
 
 impl Lane {
-    /// A lane of at most `depth` waiting answers, and the work of sending them: it ends when every
-    /// [`Lane`] is dropped or the connection is closed.
+    /// Creates a queue of at most `depth` pending responses, and the task that sends them. The task ends when
+    /// every [`ResponseQueue`] is dropped or the connection is closed.
     pub(crate) fn new(depth: usize, outbox: Outbox) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, mut answers) = mpsc::channel::<Answer>(depth);
         let lane = Self { queue, encoded: ResponseLimit::default(), outbox: outbox.clone() };
@@ -40,7 +40,8 @@ impl Lane {
         (lane, work)
     }
 
-    /// As [`new`](Self::new), but each answer is sent when it is there; at most `depth` are worked on at a time.
+    /// Like [`new`](Self::new), but sends each response when it is ready. At most `depth` responses are
+    /// computed concurrently.
     pub(crate) fn in_any_order(depth: usize, outbox: Outbox) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, mut answers) = mpsc::channel::<Answer>(depth);
         let lane = Self { queue, encoded: ResponseLimit::default(), outbox: outbox.clone() };
@@ -52,7 +53,7 @@ impl Lane {
                         answering.spawn(answer);
                     }
                     Some(answered) = answering.join_next() => {
-                        // One that panicked has nothing to say; the panic is in the log.
+                        // A task that panicked has no response. The panic is already logged.
                         let Ok(Some(frame)) = answered else { continue };
                         if outbox.send(frame).await.is_err() {
                             return;
@@ -65,8 +66,8 @@ impl Lane {
         (lane, work)
     }
 
-    /// Puts an answer in line; waits while the lane is full. The answer is not polled before its turn:
-    /// what shall go on meanwhile is to be spawned.
+    /// Queues a response, waiting while the queue is full. The future is not polled until it reaches the
+    /// front, so spawn any work that must run in the meantime.
     ///
     /// # Errors
     /// When the connection is closed.
@@ -77,8 +78,8 @@ impl Lane {
         self.queue.send(Box::pin(answer)).await.map_err(|_closed_has_one_meaning| Closed)
     }
 
-    /// As [`push`](Self::push), for an answer that takes shared memory. It is not polled before the earlier responses
-    /// have been written, so a connection holds one such answer at a time.
+    /// Like [`push`](Self::push), for a response that uses shared memory. The future is not polled until
+    /// earlier responses have been written, so a connection holds one such response at a time.
     ///
     /// # Errors
     /// When the connection is closed.
@@ -94,7 +95,7 @@ impl Lane {
         .await
     }
 
-    /// Puts an answer in line that is known already.
+    /// Queues a response that is already encoded.
     ///
     /// # Errors
     /// When the connection is closed.
@@ -119,7 +120,7 @@ mod tests {
     use crate::pulsar::outbox::outbox;
 
     #[tokio::test]
-    async fn a_slow_answer_holds_back_those_after_it_or_none() {
+    async fn slow_response_delays_later_ones_only_in_ordered_queue() {
         for in_order in [true, false] {
             check(in_order).await;
         }

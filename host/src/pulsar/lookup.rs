@@ -1,4 +1,4 @@
-//! Where a topic is served, and how many partitions it has.
+//! Handlers for LOOKUP and PARTITIONED_METADATA.
 
 use weir_broker::{BrokerError, TopicName};
 use weir_wire::pulsar::command::{
@@ -11,10 +11,10 @@ use super::errors::Refused;
 use super::frames;
 use super::transactions::COORDINATORS;
 
-/// Checks the listener that a lookup asks for. weir has one advertised address and no named listeners.
+/// Validates the listener name in a lookup. weir has one advertised address and no named listeners.
 ///
 /// # Errors
-/// With the reason, unless `name` is blank, which is how clients ask for the default.
+/// With an error message, unless `name` is blank, which selects the default listener.
 pub(crate) fn check_listener_name(name: &str) -> Result<(), String> {
     if name.trim().is_empty() {
         return Ok(());
@@ -26,11 +26,13 @@ pub(crate) fn check_listener_name(name: &str) -> Result<(), String> {
 }
 
 impl Connection<'_> {
-    /// PARTITIONED_METADATA: makes the topic if the client wants that and the configuration allows it.
+    /// Handles PARTITIONED_METADATA. Creates the topic if the client requests that and the configuration
+    /// allows it.
     pub(super) async fn partitions(&self, request: CommandPartitionedTopicMetadata) -> Result<(), Ended> {
         let may_create = request.metadata_auto_creation_enabled();
         let found = match TopicName::new(&request.topic) {
-            // Whoever wants transactions asks this first, and knows what none means.
+            // A client with transactions enabled queries this topic first, and takes zero partitions to mean
+            // that they are unavailable.
             Ok(topic) if topic.as_str() == COORDINATORS => Ok(None),
             Ok(topic) => self.service.broker.partitions(&topic, may_create).map_err(Refused::from),
             Err(error) => Err(Refused::of_partitions(error)),
@@ -40,7 +42,7 @@ impl Connection<'_> {
             ..CommandPartitionedTopicMetadataResponse::default()
         };
         match found {
-            // Both zeros are written: clients take a missing one for a failure.
+            // Write both fields even when zero: clients treat a missing field as a failure.
             Ok(partitions) => {
                 answer.partitions = Some(partitions.unwrap_or(0));
                 answer.response = Some(MetadataLookupType::Success as i32);
@@ -54,8 +56,8 @@ impl Connection<'_> {
         Ok(self.answers.answer(frames::simple(answer)).await?)
     }
 
-    /// LOOKUP: always here, if there is such a name space. Whether the topic exists is found out by PRODUCER and
-    /// SUBSCRIBE, as in Pulsar.
+    /// Handles LOOKUP. Returns this broker if the namespace exists. As in Pulsar, PRODUCER and SUBSCRIBE
+    /// check whether the topic exists.
     pub(super) async fn lookup(&self, request: &CommandLookupTopic) -> Result<(), Ended> {
         let mut answer = CommandLookupTopicResponse {
             request_id: request.request_id,

@@ -1,4 +1,4 @@
-//! One connection's use of the memory that all connections share.
+//! Per-connection accounting of the memory that all connections share.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use weir_broker::Listing;
 
 use crate::buffers::{BlocksOthers, BufferBudget};
 
-/// Reserves shared memory for a connection, and knows whether the connection holds any.
+/// Reserves shared memory for a connection and tracks whether the connection holds any.
 pub(super) struct SharedMemory {
     budget: Arc<BufferBudget>,
     listing: Arc<Listing>,
@@ -36,12 +36,12 @@ impl SharedMemory {
         Reservation { _memory: memory, _counted: Arc::clone(&self.reservations) }
     }
 
-    /// Whether a connection is waiting for the listener's budget.
+    /// Returns whether any connection is waiting for the listener's budget.
     pub(super) fn has_waiters(&self) -> bool {
         self.budget.has_waiters()
     }
 
-    /// The condition under which the connection is closed if it stalls.
+    /// Returns the condition under which the connection is closed if it stalls.
     pub(super) fn blocks_others(self: &Arc<Self>) -> BlocksOthers {
         let this = Arc::clone(self);
         Arc::new(move || {

@@ -1,6 +1,8 @@
-//! What one connection has still to be sent. With a delivery goes what the broker counts until it is written.
+//! Outbound queue of a Pulsar connection. Each delivery holds its part of the broker's delivery budget until
+//! it is written.
 //!
-//! All other frames count against a small limit of the connection, so a peer that does not read holds little memory.
+//! All other frames count against a small per-connection limit, so a peer that does not read holds little
+//! memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +13,10 @@ use weir_gateway::outbox::Writer;
 
 pub(crate) use weir_gateway::outbox::{Closed, Outgoing};
 
-/// Bytes of responses that may wait in one queue of a connection. A larger response waits there alone.
+/// Maximum bytes of responses in one queue of a connection. A larger response is queued alone.
 const MAX_RESPONSE_BYTES: u32 = 256 << 10;
 
-/// Memory that a queued frame takes beyond its bytes.
+/// Memory that a queued frame uses in addition to its bytes.
 const FRAME_OVERHEAD_BYTES: usize = 192;
 
 /// Limit on the responses in one queue.
@@ -39,13 +41,13 @@ impl ResponseLimit {
     }
 }
 
-/// What a queued frame releases when it has been written.
+/// The resource that a queued frame releases once it has been written.
 pub(crate) enum Charge {
     Delivery { _held: Held },
     Response { _permit: OwnedSemaphorePermit },
 }
 
-/// The sending end. Cheap to clone.
+/// The sending end of the outbound queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Outbox {
     queue: weir_gateway::outbox::Outbox<Charge>,
@@ -69,7 +71,7 @@ impl Outbox {
         self.queue.deliver(frame, charge).await
     }
 
-    /// Queues a delivery; `held` is released when it has been written.
+    /// Queues a delivery, and releases `reservation` once it has been written.
     ///
     /// # Errors
     /// When the connection is closed.

@@ -1,4 +1,4 @@
-//! PRODUCER and CLOSE_PRODUCER.
+//! Handlers for PRODUCER and CLOSE_PRODUCER.
 
 use std::sync::{Arc, OnceLock};
 
@@ -19,26 +19,27 @@ use super::frames;
 use super::lane::Lane;
 use super::outbox::{Outbox, Outgoing};
 
-/// A producer of this connection, or one that is to become one.
+/// A producer of this connection, which may still be waiting for exclusive access.
 pub(super) struct Producing {
-    /// Set when it may send.
+    /// Set once the producer may send.
     producer: Arc<OnceLock<Producer>>,
-    /// What its client is told of it.
+    /// The data for its PRODUCER_SUCCESS response.
     welcome: Welcome,
-    /// Waits for its turn, then for the broker to close it, and tells the client.
+    /// The task that waits for exclusive access and then for the broker to close the producer, and notifies
+    /// the client of each.
     watch: JoinHandle<()>,
 }
 
-/// The answer to PRODUCER.
+/// The data of a PRODUCER_SUCCESS response.
 #[derive(Clone)]
 struct Welcome {
     name: String,
-    /// That of the schema it came with.
+    /// The version of the producer's schema.
     schema_version: Bytes,
 }
 
 impl Welcome {
-    /// `None`: it waits until it is alone.
+    /// Encodes the response. `producer` is `None` while it waits for exclusive access.
     fn frame(&self, request_id: u64, producer: Option<&Producer>) -> Outgoing {
         frames::simple(CommandProducerSuccess {
             request_id,
@@ -54,7 +55,8 @@ impl Welcome {
 }
 
 impl Producing {
-    /// `request_id` is that of PRODUCER, which is answered once more when a producer that waits has its turn.
+    /// Creates the handle. `request_id` identifies the PRODUCER command, which gets a second response when a
+    /// waiting producer becomes ready.
     fn new(
         admitted: Admitted,
         welcome: Welcome,
@@ -96,20 +98,20 @@ impl Producing {
         Self { producer: place, welcome, watch }
     }
 
-    /// What its client sends by; `None` while it waits, and once the broker has closed it.
+    /// Returns the broker's producer, or `None` while it waits for access and after the broker has closed it.
     pub(super) fn sender(&self) -> Option<&Producer> {
         self.producer.get().filter(|_| !self.watch.is_finished())
     }
 
-    /// Whether it is still waiting for its turn.
+    /// Returns whether the producer is still waiting for exclusive access.
     fn waits(&self) -> bool {
         self.producer.get().is_none() && !self.watch.is_finished()
     }
 
-    /// Gives it back to the broker: its name is free when this returns.
+    /// Closes the producer in the broker. Its name is free again when this returns.
     pub(super) async fn close(self) {
         self.watch.abort();
-        // The task holds the producer until it has ended; aborted is what it should be.
+        // The task holds the producer until it ends. The cancellation error is expected.
         let _aborted = self.watch.await;
     }
 }
@@ -146,7 +148,7 @@ impl Connection<'_> {
         }
     }
 
-    /// With the version of its schema.
+    /// Creates a producer and returns it with its schema version.
     async fn new_producer(&self, request: CommandProducer) -> Result<(Admitted, Bytes), Refused> {
         let mode = request.producer_access_mode.unwrap_or_default();
         let access = match ProducerAccessMode::try_from(mode) {
@@ -154,7 +156,7 @@ impl Connection<'_> {
             Ok(ProducerAccessMode::Exclusive) => AccessMode::Exclusive,
             Ok(ProducerAccessMode::WaitForExclusive) => AccessMode::WaitForExclusive,
             Ok(ProducerAccessMode::ExclusiveWithFencing) => AccessMode::ExclusiveWithFencing,
-            Err(_) => return Err(Refused::not_allowed(format!("producer_access_mode {mode} is unknown"))),
+            Err(_) => return Err(Refused::not_allowed(format!("unknown producer_access_mode {mode}"))),
         };
         if request.txn_enabled() {
             return Err(Refused::transactions());
@@ -163,7 +165,7 @@ impl Connection<'_> {
             return Err(too_many(self.service.limits.handles_per_connection));
         }
         let topic = TopicName::new(&request.topic)?;
-        // Its first SEND would fail, and cost the client its connection: better to come later.
+        // The first SEND would fail and make the client drop its connection, so have it retry later instead.
         if let Some(paused) = self.service.broker.paused()
             && topic.domain() == Domain::Persistent
         {
@@ -175,7 +177,7 @@ impl Connection<'_> {
             && !topic.subscriptions().contains(&subscription)
         {
             match topic.create_subscription(&subscription, weir_broker::Start::Earliest).await {
-                // Another producer with the same wish was quicker.
+                // Another producer created the same subscription first.
                 Ok(()) | Err(BrokerError::AlreadyExists(_)) => {}
                 Err(other) => return Err(other.into()),
             }
@@ -191,8 +193,8 @@ impl Connection<'_> {
         Ok((topic.admit(options).await?, schema_version))
     }
 
-    /// Answers once everything sent by the producer before has its receipt. A producer that is not there
-    /// was closed already.
+    /// Handles CLOSE_PRODUCER. Responds after the receipts for all earlier SENDs. An unknown producer is
+    /// treated as already closed.
     pub(super) async fn close_producer(&mut self, request: CommandCloseProducer) -> Result<(), Ended> {
         if let Some(producing) = self.producers.remove(&request.producer_id) {
             producing.close().await;
@@ -207,7 +209,7 @@ impl Connection<'_> {
             .await?;
         let success = frames::success(request.request_id);
         let answer = async move {
-            // Dropped unsent only with the connection.
+            // The sender is dropped unused only when the connection closes.
             let _sent_or_gone = is_sent.await;
             Some(success)
         };
@@ -215,9 +217,10 @@ impl Connection<'_> {
     }
 }
 
-/// A connection has as many producers and consumers as it may.
+/// Returns the error for a connection that has reached its limit of producers and consumers.
 pub(super) fn too_many(limit: usize) -> Refused {
     let text =
-        format!("a connection has at most {limit} producers and consumers (limits.handles-per-connection)");
+        format!("too many producers and consumers on this connection; the limit is {limit} \
+             (limits.handles-per-connection)");
     Refused::new(ServerError::TooManyRequests, text)
 }

@@ -1,4 +1,4 @@
-//! Reads the frames of one connection, within the listener's memory budget.
+//! Frame reader for one connection, within the listener's memory budget.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::connection::Ended;
 use super::memory::{Reservation, SharedMemory};
 use crate::buffers::{SMALL_BUFFER_BYTES, STALL_TIMEOUT};
 
-/// Free space in the buffer before each read: a few hundred small commands.
+/// Capacity reserved in the buffer before each read: enough for a few hundred small commands.
 const READ_BUFFER: usize = 32 * 1024;
 
 /// Size of the length field at the start of a frame.
@@ -25,7 +25,7 @@ pub(super) struct FrameReader {
     decoder: Decoder,
     buffer: BytesMut,
     memory: Arc<SharedMemory>,
-    /// Covers the previous frame, if it was large, until the caller asks for the next one.
+    /// Covers the previous frame, if it was large, until the caller requests the next one.
     reservation: Option<Reservation>,
 }
 
@@ -49,7 +49,7 @@ impl FrameReader {
             if let Some(frame) = decoded.map_err(|error| Ended::Violation(error.to_string()))? {
                 return Ok(Some(frame));
             }
-            // Announcing a large frame is not enough to get a reservation: the start of it must arrive first.
+            // A length prefix alone does not get a reservation: the start of the frame must arrive first.
             if self.buffer.len() > SMALL_BUFFER_BYTES {
                 self.read_large_frame().await?;
                 continue;
@@ -63,7 +63,7 @@ impl FrameReader {
 
     /// Reserves memory for the frame in the buffer, whose length the decoder has checked, and reads the rest of it.
     async fn read_large_frame(&mut self) -> Result<(), Ended> {
-        let announced = self.buffer.first_chunk().expect("the buffer holds more than a length");
+        let announced = self.buffer.first_chunk().expect("the buffer holds more than the length field");
         let length = LENGTH_BYTES + u32::from_be_bytes(*announced) as usize;
         self.reservation = Some(self.memory.reserve(length).await);
         let mut frame = BytesMut::with_capacity(length);
@@ -77,7 +77,8 @@ impl FrameReader {
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) if self.buffer.len() - checked < SMALL_BUFFER_BYTES && self.memory.has_waiters() => {
                     let reason =
-                        "the peer stalled within a large frame, and other connections wait for memory";
+                        "the peer stalled in the middle of a large frame while other connections \
+                             wait for memory";
                     return Err(Ended::Violation(reason.to_owned()));
                 }
                 Err(_) => (deadline, checked) = (Instant::now() + STALL_TIMEOUT, self.buffer.len()),

@@ -1,6 +1,8 @@
-//! GET_SCHEMA and GET_OR_CREATE_SCHEMA, and the schemas that producers and consumers bring.
+//! Handlers for GET_SCHEMA and GET_OR_CREATE_SCHEMA, and conversion of the schemas that producers and
+//! consumers declare.
 //!
-//! A version is eight bytes, big end first; who has no schema is told none, so that consumers take what they know.
+//! A schema version is eight bytes, big-endian. A producer without a schema gets an empty version, so that
+//! consumers use their own schema.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use super::outbox::Outgoing;
 /// Memory reserved for one GET_SCHEMA: the largest definition and its frame.
 const RESPONSE_BYTES: usize = 2 * weir_broker::MAX_DEFINITION;
 
-/// The version that a GET_SCHEMA asks for.
+/// The version that a GET_SCHEMA requests.
 #[derive(Clone, Copy)]
 enum WantedVersion {
     Latest,
@@ -38,7 +40,7 @@ impl WantedVersion {
             Some([]) => Ok(Self::PlainBytes),
             Some(bytes) => {
                 bytes.try_into().map(u64::from_be_bytes).map(Self::Number).map_err(|_its_length_is_told| {
-                    let text = format!("a schema's version has 8 bytes, this one {}", bytes.len());
+                    let text = format!("a schema version must have 8 bytes, but this one has {}", bytes.len());
                     Refused::new(ServerError::IncompatibleSchema, text)
                 })
             }
@@ -46,10 +48,10 @@ impl WantedVersion {
     }
 }
 
-/// What a client says of its messages; `None` if that is nothing.
+/// Converts the schema that a client declares. Returns `None` for the schema type `None`.
 pub(super) fn read(said: &command::Schema) -> Result<Option<Schema>, Refused> {
     let kind = SchemaKind::from_number(said.schema_type).ok_or_else(|| {
-        let text = format!("{} is no type of schema", said.schema_type);
+        let text = format!("unknown schema type {}", said.schema_type);
         Refused::new(ServerError::IncompatibleSchema, text)
     })?;
     let properties = frames::properties(said.properties.clone());
@@ -99,14 +101,15 @@ async fn find_schema(
     let (size, max) = (frame.head.len(), frames::max_frame_bytes(service));
     if size > max {
         return Err(Refused::not_allowed(format!(
-            "the schema takes {size} bytes, but clients accept at most {max} (limits.max-message-size)"
+            "the schema needs {size} bytes, but clients accept at most {max} \
+                 (limits.max-message-size)"
         )));
     }
     Ok(frame)
 }
 
 impl Connection<'_> {
-    /// The version of a schema that a client brings, which the topic has from then on.
+    /// Adds a client's schema to the topic and returns its version.
     pub(super) async fn add_schema(
         &self,
         topic: &Arc<Topic>,

@@ -1,4 +1,4 @@
-//! SEEK, GET_LAST_MESSAGE_ID and CONSUMER_STATS: where a subscription is, and moving it.
+//! Handlers for SEEK, GET_LAST_MESSAGE_ID and CONSUMER_STATS.
 
 use bytes::Bytes;
 use weir_broker::{Ends, Last, MessagePlace, SeekTo};
@@ -16,10 +16,10 @@ use super::errors::Refused;
 use super::frames;
 
 impl Connection<'_> {
-    /// The broker closes the consumers of the subscription first; their clients are told, and come again.
+    /// Handles SEEK. The broker first closes the subscription's consumers, and their clients reconnect.
     ///
-    /// That comes before the answer, as Pulsar's: a client that hears of the end of its consumer after the
-    /// end of its seek takes it for any other end, and goes on behind what it had read.
+    /// As in Pulsar, CLOSE_CONSUMER precedes the response. A client that received it after the response would
+    /// treat it as an ordinary close and resume after its last read message.
     pub(super) async fn seek(&mut self, request: CommandSeek) -> Result<(), Ended> {
         let told = match self.seek_to(&request).await {
             Ok(told) => told,
@@ -33,14 +33,16 @@ impl Connection<'_> {
         Ok(self.answers.push(answer).await?)
     }
 
-    /// What is given back resolves when the client has been told of the end of its consumer.
+    /// Performs the seek. The returned future completes once the client has been notified that its consumer
+    /// was closed.
     async fn seek_to(&mut self, request: &CommandSeek) -> Result<impl Future<Output = ()> + use<>, Refused> {
         let consuming = self.consumers.get_mut(&request.consumer_id).ok_or_else(Refused::no_consumer)?;
         let to = match (&request.message_id, request.message_publish_time) {
             (Some(id), _) => match place(id) {
                 Place::Earliest => SeekTo::Earliest,
                 Place::Latest => SeekTo::Latest,
-                // Java names the messages from its target on in an `ack_set`; others skip by themselves.
+                // The Java client lists the target message and those after it in an `ack_set`. Other clients
+                // skip earlier messages themselves.
                 Place::At(position) => match ack_set::first_unacked(&id.ack_set) {
                     Some(index) if position.entry == id.entry_id => {
                         SeekTo::Message(MessagePlace { position, index })
@@ -62,9 +64,9 @@ impl Connection<'_> {
         Ok(consuming.told())
     }
 
-    /// The last message of the topic, −1:−1 while there is none, and how far the subscription has come: at
-    /// its beginning, to the entry −1 before the topic's first. Without that, clients say after a seek that
-    /// there is nothing to read.
+    /// Handles GET_LAST_MESSAGE_ID. Returns the topic's last message (−1:−1 if there is none) and the
+    /// mark-delete position. At the start of the topic, that position is the entry before the first one;
+    /// without it, clients report after a seek that no message is available.
     pub(super) async fn last_message_id(&self, request: CommandGetLastMessageId) -> Result<(), Ended> {
         let Some(consuming) = self.consumers.get(&request.consumer_id) else {
             return self.refuse(request.request_id, Refused::no_consumer()).await;
@@ -90,7 +92,8 @@ impl Connection<'_> {
                     return Some(frames::error(request.request_id, refused.code, refused.text));
                 }
             };
-            // What is rejected behind the last message is passed: a client that asks for that one takes it for read else.
+            // Filtered-out messages can move the mark-delete position past the last message. Cap it, or a
+            // client would assume that it had already read that message.
             let passed = last.as_ref().map(|last| last.position);
             let mark_delete = mark_delete.map(|at| passed.map_or(at, |passed| passed.min(at)));
             let mark_delete = mark_delete.map(|at| id(at.ledger, at.entry, -1));
@@ -105,8 +108,8 @@ impl Connection<'_> {
                 consumer_mark_delete_position: mark_delete.or(beginning),
             }))
         };
-        // It may wait for what is judged: that needs the permits that come behind this, and is not what other requests
-        // are to wait for.
+        // Use the unordered queue: the result may wait for filter evaluation, which needs permits from later
+        // FLOW commands and must not delay other responses.
         Ok(self.last_messages.push(answer).await?)
     }
 
@@ -150,9 +153,9 @@ impl Connection<'_> {
     }
 }
 
-/// The index of the last message of a stored entry; `None` if it is not a batch.
+/// Returns the index of the last message of a stored entry, or `None` if it is not a batch.
 pub(crate) fn last_batch_index(entry: &Bytes) -> Option<u32> {
-    // What is stored was read once before, when it was taken.
+    // The entry was validated when it was published.
     Entry::parse(entry)
         .ok()
         .filter(|entry| entry.messages_in_batch().is_some())

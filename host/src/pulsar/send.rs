@@ -1,4 +1,4 @@
-//! SEND: an entry is checked, handed to the broker, and gets its receipt once it is durable.
+//! Handler for SEND: validates the entry, publishes it, and sends the receipt once it is durable.
 
 use std::sync::Arc;
 
@@ -14,27 +14,27 @@ use super::frames;
 use super::outbox::{Closed, Outgoing};
 use super::producer::Producing;
 
-/// The most messages that a batch may say it has. Each costs its receiver a permit, and us a row and its
-/// index where it is filtered; clients bound a batch to 1,000 by default.
+/// Maximum number of messages that a batch may declare. Each costs the consumer a permit, and weir a row and
+/// an index when the batch is filtered. Clients limit a batch to 1,000 by default.
 const MAX_MESSAGES_IN_BATCH: u32 = 100_000;
 
-/// The most that a MESSAGE frame adds to an entry, apart from its `ack_set`: two lengths, the command with every
-/// number at its widest, and a checksum if the producer sent none.
+/// Maximum bytes that a MESSAGE frame adds to an entry, excluding its `ack_set`: two lengths, the command
+/// with every number at its widest, and a checksum if the producer sent none.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
-/// The most that one word of an `ack_set` takes: a tag and a ten-byte varint.
+/// Maximum encoded size of one `ack_set` word: a tag and a ten-byte varint.
 const ACK_SET_WORD_BYTES: usize = 11;
 
 impl Connection<'_> {
     pub(super) async fn send(&mut self, send: &CommandSend, entry: Bytes) -> Result<(), Ended> {
         let Some(producer) = self.producers.get(&send.producer_id).and_then(Producing::sender) else {
-            // There is no request that could be refused. What was under way when the producer was closed
-            // will come again from its client; anything else is a mistake of the client's.
+            // SEND has no request ID to reject. The client resends messages that were in flight when the
+            // producer was closed; any other case is a client bug.
             if self.producers.contains_key(&send.producer_id) || self.was_closed(send.producer_id) {
                 return Ok(());
             }
             return Err(Ended::Violation(format!(
-                "SEND came for producer {}, which is not there",
+                "SEND for unknown producer {}",
                 send.producer_id
             )));
         };
@@ -47,11 +47,12 @@ impl Connection<'_> {
         let permits = u32::try_from(size.clamp(1, most.max(1))).unwrap_or(u32::MAX);
         let permit =
             Arc::clone(&self.publishing).acquire_many_owned(permits).await.map_err(|_never_closed| Closed)?;
-        // What all connections may have under way together is less than what each may: they wait for each other.
+        // The total publish budget is smaller than the sum of the per-connection limits, so connections may
+        // wait for each other.
         let room = producer.room(size).await;
-        // The order is that of the calls, whatever the order in which the futures are polled.
+        // The publish order is the call order, regardless of the order in which the futures are polled.
         let published = producer.publish_in(room, entry, messages);
-        // Not its counters: sixteen of them would be cloned for each message.
+        // Clone the service rather than its metrics, which would clone sixteen counters per message.
         let (service, sent) = (Arc::clone(self.service), Sent::from(send));
         let receipt = async move {
             let published = published.await;
@@ -63,7 +64,7 @@ impl Connection<'_> {
                     service.metrics.published_bytes.inc_by(size as u64);
                     Some(sent.receipt(position))
                 }
-                // The client is told that its producer is closed, and sends again by the next one.
+                // The client gets CLOSE_PRODUCER and resends the message through a new producer.
                 Err(BrokerError::Closing(_)) => None,
                 Err(error) => Some(sent.error(Refused::of_send(error))),
             }
@@ -72,7 +73,7 @@ impl Connection<'_> {
     }
 }
 
-/// Returns the number of messages in the entry, if it can be stored and consumers can then receive it.
+/// Checks that the entry can be stored and that consumers can receive it. Returns its number of messages.
 fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<u32, Refused> {
     if send.txnid_least_bits() != 0 || send.txnid_most_bits() != 0 {
         return Err(Refused::transactions());
@@ -82,7 +83,7 @@ fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<
     }
     if send.message_id.is_some() {
         return Err(Refused::not_allowed(
-            "a SEND with a message_id is for shadow topics, which are not served",
+            "a SEND with a message_id is for shadow topics, which are not supported",
         ));
     }
     let (parsed, messages) = check(entry)?;
@@ -106,11 +107,11 @@ fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<
 }
 
 fn marker() -> Refused {
-    Refused::not_allowed("marker messages belong to geo-replication and transactions, which are not served")
+    Refused::not_allowed("marker messages belong to geo-replication and transactions, which are not supported")
 }
 
-/// Looks at an entry without keeping anything of it: its checksum, and how many messages its receiver
-/// will count.
+/// Verifies the checksum and parses the entry. Returns it with the number of messages that a consumer will
+/// count.
 fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
     let unreadable =
         |error| Refused::new(ServerError::NotAllowedError, format!("the message cannot be read: {error}"));
@@ -125,13 +126,13 @@ fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
     if entry.is_marker() {
         return Err(marker());
     }
-    // Present is what makes a batch, whatever the number.
+    // The presence of the field makes the entry a batch, whatever its value.
     let messages = match entry.messages_in_batch().map(u32::try_from) {
         None => entry.messages(),
         Some(Ok(messages @ 1..=MAX_MESSAGES_IN_BATCH)) => messages,
         Some(_) => {
             let text = format!(
-                "a batch says that it has {} messages; it may have 1 to {MAX_MESSAGES_IN_BATCH}",
+                "the batch declares {} messages; expected 1 to {MAX_MESSAGES_IN_BATCH}",
                 entry.messages_in_batch().unwrap_or(1)
             );
             return Err(Refused::new(ServerError::NotAllowedError, text));
@@ -140,7 +141,7 @@ fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
     Ok((entry, messages))
 }
 
-/// What an answer has of its SEND.
+/// The fields of a SEND that its response repeats.
 #[derive(Clone, Copy)]
 struct Sent {
     producer_id: u64,
@@ -156,7 +157,8 @@ impl From<&CommandSend> for Sent {
 }
 
 impl Sent {
-    /// Without a position it says −1:−1, by which clients know that it was there before.
+    /// Encodes the receipt. Without a position it has the ID −1:−1, which tells the client that the message
+    /// was a duplicate.
     fn receipt(self, position: Option<Position>) -> Outgoing {
         let Position { ledger, entry } = position.unwrap_or(Position { ledger: u64::MAX, entry: u64::MAX });
         frames::simple(CommandSendReceipt {
@@ -189,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_overhead_covers_the_widest_message_command() {
+    fn overhead_covers_widest_message_command() {
         const CHECKSUM_BYTES: usize = 6;
         for messages in [1_u32, 64, 65, MAX_MESSAGES_IN_BATCH] {
             let command = CommandMessage {

@@ -1,4 +1,4 @@
-//! A stored message, as people are shown it.
+//! Human-readable view of a stored message.
 
 use bytes::Bytes;
 use weir_client::admin::model::ShownMessage;
@@ -6,15 +6,16 @@ use weir_wire::pulsar::entry::Entry;
 
 use super::decoder::{MOST_UNPACKED, unreadable};
 
-/// What is shown of a payload, in bytes.
+/// Number of payload bytes in the preview.
 const PREVIEW_BYTES: usize = 1024;
 
-/// Message `index` of an entry. `max_message_size` is what a producer may send, in bytes.
+/// Returns the view of message `index` of an entry. `max_message_size` is the producers' size limit in bytes.
 ///
-/// Of an entry that cannot be opened (an encrypted one) it is what its metadata say, and why that is all.
+/// For an entry that cannot be opened, such as an encrypted one, the view has only the metadata and the
+/// reason.
 ///
 /// # Errors
-/// With a sentence, when not even the metadata can be read.
+/// With an error message, when the metadata cannot be decoded or the index is out of range.
 pub(crate) fn show(entry: &Bytes, index: u32, max_message_size: usize) -> Result<ShownMessage, String> {
     let parsed = Entry::parse(entry).map_err(|error| unreadable(&error).to_string())?;
     let metadata = parsed.metadata().map_err(|error| unreadable(&error).to_string())?;
@@ -40,7 +41,7 @@ pub(crate) fn show(entry: &Bytes, index: u32, max_message_size: usize) -> Result
     };
     let count = opened.len();
     let Some(message) = opened.messages().nth(index as usize) else {
-        return Err(format!("its entry has {count} messages, none with the number {index}"));
+        return Err(format!("the entry has {count} messages, so there is no message with index {index}"));
     };
     let payload = message.payload();
     let (encoding, preview) = preview(&payload);
@@ -60,12 +61,12 @@ pub(crate) fn show(entry: &Bytes, index: u32, max_message_size: usize) -> Result
     })
 }
 
-/// The begin of a payload: as text where it is text, else in hex.
+/// Returns the encoding and the start of a payload: as text if it is UTF-8, otherwise as hex.
 fn preview(payload: &[u8]) -> (&'static str, String) {
     let shown = &payload[..payload.len().min(PREVIEW_BYTES)];
     match std::str::from_utf8(shown) {
         Ok(text) => ("text", text.to_owned()),
-        // Cut within a character.
+        // The preview ends in the middle of a character.
         Err(error) if error.error_len().is_none() && payload.len() > shown.len() => {
             ("text", String::from_utf8_lossy(&shown[..error.valid_up_to()]).into_owned())
         }
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_is_shown_as_text_where_it_is_text() {
+    fn preview_is_text_for_utf8_and_hex_otherwise() {
         check(b"", "text", "");
         check("grüße".as_bytes(), "text", "grüße");
         check(b"\xff\x00a", "hex", "ff0061");
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entry_says_so() {
+    fn malformed_entry_is_an_error() {
         let error = show(&Bytes::from_static(b"\0\0"), 0, 1024).unwrap_err();
         assert!(error.contains("entry cannot be read"), "{error}");
     }

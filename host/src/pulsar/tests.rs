@@ -1,4 +1,4 @@
-//! The listener, spoken to in bytes: a real broker on a real store, on port 0.
+//! Wire-level tests of the Pulsar listener, with a real broker and store on an ephemeral port.
 
 mod options;
 mod returning;
@@ -27,7 +27,7 @@ use super::{Advertised, PulsarEntries, Service, serve};
 use crate::config::{ByteSize, Limits};
 use crate::metrics::Metrics;
 
-/// How long anything that must happen may take.
+/// Timeout for any expected event.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Host {
@@ -105,7 +105,7 @@ impl Peer {
         self.write(&out).await;
     }
 
-    /// The next frame; `None` when the connection is closed.
+    /// Returns the next frame, or `None` when the connection is closed.
     async fn frame(&mut self) -> Option<Frame> {
         let next = async {
             loop {
@@ -118,7 +118,7 @@ impl Peer {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, next).await.expect("neither a frame nor the end came")
+        tokio::time::timeout(PATIENCE, next).await.expect("timed out waiting for a frame or a close")
     }
 
     async fn command(&mut self) -> Command {
@@ -130,7 +130,7 @@ impl Peer {
 
     async fn closed(&mut self) {
         let frame = self.frame().await;
-        assert!(frame.is_none(), "expected the end, got {frame:?}");
+        assert!(frame.is_none(), "expected the connection to close, got {frame:?}");
     }
 
     async fn works(&mut self) {
@@ -206,8 +206,8 @@ async fn pipelined_requests_are_answered_in_order() {
     together.extend(frame_of(CommandPing {}));
     peer.write(&together).await;
 
-    // A PONG may overtake answers to requests, and never the greeting.
-    let Command::Connected(connected) = peer.command().await else { panic!("not greeted") };
+    // A PONG may overtake responses, but never CONNECTED.
+    let Command::Connected(connected) = peer.command().await else { panic!("expected CONNECTED") };
     assert_eq!(connected.protocol_version, Some(21));
     assert_eq!(connected.max_message_size, Some(5 << 20));
     let flags = connected.feature_flags.unwrap();
@@ -224,17 +224,17 @@ async fn pipelined_requests_are_answered_in_order() {
     }
     let mut answers = answers.into_iter();
     let mut next = || answers.next().expect("three were collected");
-    let Command::GetTopicsOfNamespaceResponse(list) = next() else { panic!("no list") };
+    let Command::GetTopicsOfNamespaceResponse(list) = next() else { panic!("expected a topic list") };
     assert_eq!((list.request_id, list.topics_hash.as_deref()), (1, Some("00000000")));
-    let Command::LookupTopicResponse(found) = next() else { panic!("no lookup") };
+    let Command::LookupTopicResponse(found) = next() else { panic!("expected a lookup response") };
     assert_eq!((found.request_id, found.response), (2, Some(1)));
     assert_eq!(found.broker_service_url, Some(format!("pulsar://{}", host.address)));
-    let Command::PartitionedTopicMetadataResponse(partitions) = next() else { panic!("no partitions") };
+    let Command::PartitionedTopicMetadataResponse(partitions) = next() else { panic!("expected partition metadata") };
     assert_eq!((partitions.request_id, partitions.response, partitions.partitions), (3, Some(0), Some(0)));
 }
 
 #[tokio::test]
-async fn what_does_not_keep_to_the_protocol_is_closed_and_nobody_else() {
+async fn protocol_violation_closes_only_that_connection() {
     let host = Host::start(Limits::default()).await;
     let mut normal = host.greeted().await;
     let mut send_to_nobody = BytesMut::new();
@@ -243,11 +243,11 @@ async fn what_does_not_keep_to_the_protocol_is_closed_and_nobody_else() {
     let bad: [(&str, bool, &[u8]); 13] = [
         ("a command before CONNECT", false, &frame_of(lookup("a", 1))),
         ("a second CONNECT", true, &frame_of(connect())),
-        ("a number that no command has", true, b"\x00\x00\x00\x06\x00\x00\x00\x02\x08\x63"),
-        ("a command of a server", true, &frame_of(weir_wire::pulsar::command::CommandSuccess::default())),
+        ("an unknown command type", true, b"\x00\x00\x00\x06\x00\x00\x00\x02\x08\x63"),
+        ("a server-to-client command", true, &frame_of(weir_wire::pulsar::command::CommandSuccess::default())),
         ("LOOKUP without its topic", true, b"\x00\x00\x00\x0b\x00\x00\x00\x07\x08\x17\xba\x01\x02\x10\x01"),
-        ("SEND to a producer that is not there", true, &send_to_nobody),
-        ("no permits", true, &frame_of(CommandFlow { consumer_id: 1, message_permits: 0 })),
+        ("SEND for an unknown producer", true, &send_to_nobody),
+        ("FLOW with zero permits", true, &frame_of(CommandFlow { consumer_id: 1, message_permits: 0 })),
         ("a frame that is too large", true, b"\x7f\xff\xff\xff\x00\x00\x00\x05"),
         ("a negative length", true, b"\xff\xff\xff\xff\x00\x00\x00\x05"),
         ("a command larger than its frame", true, b"\x00\x00\x00\x08\x00\x00\x00\x99\x08\x12\x92\x01"),
@@ -259,26 +259,26 @@ async fn what_does_not_keep_to_the_protocol_is_closed_and_nobody_else() {
         let mut peer = if after_greeting { host.greeted().await } else { host.connect().await };
         peer.write(bytes).await;
         let frame = peer.frame().await;
-        assert!(frame.is_none(), "{what}: expected the end, got {frame:?}");
+        assert!(frame.is_none(), "{what}: expected the connection to close, got {frame:?}");
         normal.works().await;
     }
 }
 
 #[tokio::test]
-async fn a_bad_name_is_an_error_of_its_request_only() {
+async fn invalid_name_fails_only_its_request() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("good", 1).await;
     let invalid = ServerError::InvalidTopicName as i32;
 
     peer.send(lookup("x://a/b/c", 10)).await;
-    let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("no lookup") };
+    let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("expected a lookup response") };
     assert_eq!((answer.request_id, answer.response, answer.error), (10, Some(2), Some(invalid)));
 
     let metadata =
         CommandPartitionedTopicMetadata { topic: "a/b".into(), request_id: 11, ..Default::default() };
     peer.send(metadata).await;
-    let Command::PartitionedTopicMetadataResponse(answer) = peer.command().await else { panic!("no answer") };
+    let Command::PartitionedTopicMetadataResponse(answer) = peer.command().await else { panic!("expected partition metadata") };
     assert_eq!((answer.request_id, answer.response, answer.error), (11, Some(1), Some(invalid)));
 
     let requests: [Command; 3] = [
@@ -289,7 +289,7 @@ async fn a_bad_name_is_an_error_of_its_request_only() {
     ];
     for request in requests {
         peer.send(request.clone()).await;
-        let Command::Error(error) = peer.command().await else { panic!("{request:?} was not refused") };
+        let Command::Error(error) = peer.command().await else { panic!("{request:?} was not rejected") };
         assert_eq!((error.request_id, error.error), (12, invalid), "{request:?}");
     }
     peer.publish(1, 0, &message(b"still here")).await;
@@ -297,7 +297,7 @@ async fn a_bad_name_is_an_error_of_its_request_only() {
 }
 
 #[tokio::test]
-async fn what_was_sent_is_delivered_byte_for_byte() {
+async fn entries_are_delivered_byte_for_byte() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
@@ -306,7 +306,7 @@ async fn what_was_sent_is_delivered_byte_for_byte() {
         peer.publish(1, sequence_id as u64, entry).await;
     }
     for sequence_id in 0..entries.len() as u64 {
-        let Command::SendReceipt(receipt) = peer.command().await else { panic!("no receipt") };
+        let Command::SendReceipt(receipt) = peer.command().await else { panic!("expected a receipt") };
         assert_eq!((receipt.producer_id, receipt.sequence_id), (1, sequence_id));
     }
     peer.send(subscribe("t", 3, 20)).await;
@@ -315,7 +315,7 @@ async fn what_was_sent_is_delivered_byte_for_byte() {
     let mut ids = Vec::new();
     for entry in &entries {
         let Some(Frame::Payload(Command::Message(delivery), payload)) = peer.frame().await else {
-            panic!("no message")
+            panic!("expected a message")
         };
         assert_eq!((delivery.consumer_id, delivery.message_id.partition), (3, Some(-1)));
         assert_eq!(&payload, entry);
@@ -330,27 +330,27 @@ async fn what_was_sent_is_delivered_byte_for_byte() {
             ..CommandAck::default()
         };
         peer.send(ack).await;
-        let Command::AckResponse(response) = peer.command().await else { panic!("no answer to an ACK") };
+        let Command::AckResponse(response) = peer.command().await else { panic!("expected an ACK response") };
         assert_eq!((response.request_id, response.error), (Some(request_id), None));
     }
 }
 
 #[tokio::test]
-async fn a_wrong_checksum_is_refused_and_the_next_message_taken() {
+async fn wrong_checksum_rejects_only_that_message() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
     let mut broken = message(b"hello").to_vec();
     *broken.last_mut().unwrap() ^= 1;
     peer.publish(1, 4, &broken).await;
-    let Command::SendError(error) = peer.command().await else { panic!("no error") };
+    let Command::SendError(error) = peer.command().await else { panic!("expected a send error") };
     assert_eq!((error.sequence_id, error.error), (4, ServerError::ChecksumError as i32));
     peer.publish(1, 5, &message(b"hello")).await;
     assert!(matches!(peer.command().await, Command::SendReceipt(_)));
 }
 
 #[tokio::test]
-async fn sends_to_a_producer_just_closed_are_ignored() {
+async fn sends_to_recently_closed_producer_are_ignored() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
@@ -358,16 +358,16 @@ async fn sends_to_a_producer_just_closed_are_ignored() {
     peer.send(CommandCloseProducer { producer_id: 1, request_id: 40, ..CommandCloseProducer::default() })
         .await;
     peer.publish(1, 1, &message(b"after")).await;
-    // The receipt first, then the answer to the close: what was sent before it is durable by then.
+    // The receipt precedes the close response, so earlier messages are durable by then.
     assert!(matches!(peer.command().await, Command::SendReceipt(_)));
     assert!(matches!(peer.command().await, Command::Success(_)));
     peer.works().await;
-    // Its name is free at once.
+    // The producer's name is free immediately.
     peer.producer("t", 1).await;
 }
 
 #[tokio::test]
-async fn producers_that_wish_for_one_subscription_together_all_get_it() {
+async fn concurrent_producers_share_initial_subscription() {
     let host = Host::start(Limits::default()).await;
     let mut peers = Vec::new();
     for _ in 0..8 {
@@ -392,14 +392,14 @@ async fn producers_that_wish_for_one_subscription_together_all_get_it() {
 }
 
 #[tokio::test]
-async fn two_hundred_bad_connections_do_no_harm() {
+async fn stalled_handshakes_do_not_affect_other_clients() {
     let limits = Limits { handshake_timeout: Duration::from_secs(3), ..Limits::default() };
     let host = Host::start(limits).await;
     let mut normal = host.greeted().await;
     let mut bad = Vec::new();
     for i in 0..200_u32 {
         let mut peer = host.connect().await;
-        // A frame is announced, and hardly begun.
+        // Send only part of a frame, at most its length field.
         peer.write(&[0x00, 0x00, 0x40, 0x00][..1 + i as usize % 4]).await;
         bad.push(peer);
     }
@@ -412,7 +412,7 @@ async fn two_hundred_bad_connections_do_no_harm() {
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_asked_and_then_closed() {
+async fn silent_peer_is_pinged_then_closed() {
     let limits = Limits {
         handshake_timeout: Duration::from_secs(2),
         keep_alive: Duration::from_millis(100),
@@ -427,7 +427,7 @@ async fn a_silent_peer_is_asked_and_then_closed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_only_talks_is_closed() {
+async fn peer_that_never_reads_is_closed() {
     let host = Host::start(Limits { keep_alive: Duration::from_millis(500), ..Limits::default() }).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
@@ -439,34 +439,34 @@ async fn a_peer_that_only_talks_is_closed() {
     peer.send(subscribe("t", 2, 3)).await;
     let flow = frame_of(CommandFlow { consumer_id: 2, message_permits: 100 });
     let talking = async { while peer.socket.write_all(&flow).await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, talking).await.expect("it is closed, whatever it says");
+    tokio::time::timeout(PATIENCE, talking).await.expect("the connection is closed although the peer keeps sending");
 }
 
 #[tokio::test]
-async fn a_connection_too_many_is_told_so() {
+async fn connection_over_limit_gets_an_error() {
     let host = Host::start(Limits { connections: 1, ..Limits::default() }).await;
     let mut first = host.greeted().await;
     let mut second = host.connect().await;
-    let Command::Error(error) = second.command().await else { panic!("not told") };
+    let Command::Error(error) = second.command().await else { panic!("expected an error") };
     assert_eq!((error.request_id, error.error), (u64::MAX, ServerError::NotAllowedError as i32));
     second.closed().await;
     first.works().await;
 }
 
 #[tokio::test]
-async fn an_entry_that_is_too_large_is_refused() {
+async fn oversized_entry_is_rejected() {
     let limits = Limits { max_message_size: ByteSize(2000), ..Limits::default() };
     let host = Host::start(limits).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
     peer.publish(1, 0, &message(&[0; 3000])).await;
-    let Command::SendError(error) = peer.command().await else { panic!("no error") };
+    let Command::SendError(error) = peer.command().await else { panic!("expected a send error") };
     assert_eq!(error.error, ServerError::NotAllowedError as i32);
     peer.works().await;
 }
 
 #[tokio::test]
-async fn more_listings_than_may_wait_are_all_answered() {
+async fn listings_beyond_pending_limit_are_all_answered() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     let list = |request_id| CommandGetTopicsOfNamespace {
@@ -477,13 +477,13 @@ async fn more_listings_than_may_wait_are_all_answered() {
     let together: Vec<u8> = (0..100).flat_map(|request_id| frame_of(list(request_id))).collect();
     peer.write(&together).await;
     for request_id in 0..100 {
-        let Command::GetTopicsOfNamespaceResponse(answer) = peer.command().await else { panic!("no answer") };
+        let Command::GetTopicsOfNamespaceResponse(answer) = peer.command().await else { panic!("expected a topic list") };
         assert_eq!(answer.request_id, request_id);
     }
 }
 
 #[tokio::test]
-async fn a_batch_that_claims_to_be_endless_is_refused() {
+async fn batch_with_excessive_message_count_is_rejected() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
@@ -494,14 +494,14 @@ async fn a_batch_that_claims_to_be_endless_is_refused() {
         ..MessageMetadata::default()
     };
     peer.publish(1, 0, &entry::write(&metadata, b"none of them")).await;
-    let Command::SendError(error) = peer.command().await else { panic!("no error") };
+    let Command::SendError(error) = peer.command().await else { panic!("expected a send error") };
     assert_eq!(error.error, ServerError::NotAllowedError as i32);
     assert!(error.message.contains("2147483647 messages"), "{}", error.message);
     peer.works().await;
 }
 
 #[tokio::test]
-async fn a_consumer_that_is_closed_leaves_what_it_had() {
+async fn unacked_messages_are_redelivered_after_close() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
@@ -513,7 +513,7 @@ async fn a_consumer_that_is_closed_leaves_what_it_had() {
         assert!(matches!(peer.command().await, Command::Success(_)));
         peer.send(CommandFlow { consumer_id, message_permits: 1 }).await;
         let Some(Frame::Payload(Command::Message(delivery), _)) = peer.frame().await else {
-            panic!("no message")
+            panic!("expected a message")
         };
         seen.push(delivery.message_id);
         let close = weir_wire::pulsar::command::CommandCloseConsumer {
@@ -534,7 +534,7 @@ fn check_advertised(configured: &str, address: &str) {
 }
 
 #[test]
-fn clients_are_told_an_address_that_reaches_us() {
+fn advertised_address_formats() {
     check_advertised("", "10.0.0.7:6650");
     check_advertised("weir.example", "weir.example:6650");
     check_advertised("weir.example:7000", "weir.example:7000");

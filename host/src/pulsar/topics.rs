@@ -1,4 +1,4 @@
-//! Which topics a namespace has: GET_TOPICS_OF_NAMESPACE, with properties (PIP-452).
+//! Handler for GET_TOPICS_OF_NAMESPACE, with properties (PIP-452).
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use super::memory::SharedMemory;
 use super::outbox::Outgoing;
 
 impl Connection<'_> {
-    /// Calls the lister in a task of its own, so that sending and acknowledging go on meanwhile. The names are copied
-    /// only when the response is next in line.
+    /// Handles GET_TOPICS_OF_NAMESPACE. The lister runs in its own task, so that sends and acknowledgements
+    /// continue meanwhile. The names are copied only when the response reaches the front of the queue.
     pub(super) async fn list_topics(&self, request: CommandGetTopicsOfNamespace) -> Result<(), Ended> {
         let (request_id, has_pattern) = (request.request_id, request.topics_pattern.is_some());
         let query = match query(request) {
@@ -55,7 +55,7 @@ fn query(request: CommandGetTopicsOfNamespace) -> Result<Query, Refused> {
         Ok(TopicsMode::Persistent) => Mode::Persistent,
         Ok(TopicsMode::NonPersistent) => Mode::NonPersistent,
         Ok(TopicsMode::All) => Mode::All,
-        Err(_) => return Err(Refused::not_allowed(format!("mode {number} of the topic list is unknown"))),
+        Err(_) => return Err(Refused::not_allowed(format!("unknown topic list mode {number}"))),
     };
     let namespace = NamespaceName::new(&request.namespace)?;
     Ok(Query {
@@ -65,7 +65,7 @@ fn query(request: CommandGetTopicsOfNamespace) -> Result<Query, Refused> {
     })
 }
 
-/// Drops a hash that is too long to equal any list's, so that a waiting request does not hold it.
+/// Drops a hash that is too long to be valid, so that a pending request does not retain it.
 pub(super) fn plausible_hash(hash: Option<String>) -> Option<String> {
     const HASH_DIGITS: usize = 8;
     hash.filter(|hash| hash.len() <= HASH_DIGITS)
@@ -82,21 +82,21 @@ fn response(request_id: u64, answer: Answer, memory: &SharedMemory) -> Outgoing 
     frames::with_names(response, 2, answer.topics.iter(), memory.track(answer.topics.clone()))
 }
 
-/// What a name has around it in a frame, at most: its length has two bytes.
+/// Maximum framing overhead per topic name: a tag and a two-byte length.
 pub(super) const FRAMED: usize = 3;
 
-/// What who gets too long a list may do.
-pub(super) const NARROW: &str = "ask with a pattern or properties";
-const PATTERN_LEFT: &str = "the pattern was left to the client, since it is longer than listing.pattern-max-length, \
-    takes too long here, has something that only Java knows, or listing.evaluate-patterns is off; ask with another one or \
-    with properties";
+/// Advice for a client whose topic list is too large.
+pub(super) const NARROW: &str = "narrow the request with a pattern or properties";
+const PATTERN_LEFT: &str = "the pattern was not applied by the broker, because it is longer than listing.pattern-max-length, is \
+     too slow to evaluate, uses Java-only syntax, or listing.evaluate-patterns is off; use another \
+     pattern or properties";
 
 pub(super) fn fits(service: &Service, topics: &Names, advice: &str) -> Result<(), Refused> {
-    /// What a frame has beside its names, and much more.
+    /// Generous allowance for the rest of the frame.
     const REST: usize = 256;
     let (len, limit) = (topics.bytes() + FRAMED * topics.len() + REST, frames::max_frame_bytes(service));
     if len > limit {
-        let text = format!("the list of topics has {len} bytes, clients take at most {limit}; {advice}");
+        let text = format!("the topic list has {len} bytes, but clients accept at most {limit}; {advice}");
         return Err(Refused::new(ServerError::MetadataError, text));
     }
     Ok(())

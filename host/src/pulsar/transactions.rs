@@ -1,5 +1,5 @@
-//! Transactions: there are none. A client learns so when it asks how many coordinators there are; one that goes on
-//! has each request refused in the answer that it waits for.
+//! Transaction commands, which weir does not support. A client learns this when it queries the number of
+//! coordinators. If it continues, each request gets an error in the response type that the client expects.
 
 use weir_wire::pulsar::command::{
     Command, CommandAddPartitionToTxnResponse, CommandAddSubscriptionToTxnResponse,
@@ -9,18 +9,18 @@ use weir_wire::pulsar::command::{
 
 use super::errors::Refused;
 
-/// The topic whose partitions are the coordinators.
+/// The topic whose partitions are the transaction coordinators.
 ///
 /// Source: Pulsar `SystemTopicNames.TRANSACTION_COORDINATOR_ASSIGN`.
 pub(super) const COORDINATORS: &str = "persistent://pulsar/system/transaction_coordinator_assign";
 
-/// What a request for a transaction is answered with; `None` if it is no such request.
+/// Returns the error response for a transaction command, or `None` for any other command.
 pub(super) fn refusal(command: &Command) -> Option<Command> {
     let Refused { code, text } = Refused::transactions();
     let (error, message) = (Some(code as i32), Some(text));
-    macro_rules! refuse {
-        ($request:ident, $answer:ident) => {
-            $answer {
+    macro_rules! reject {
+        ($request:ident, $response:ident) => {
+            $response {
                 request_id: $request.request_id,
                 txnid_least_bits: $request.txnid_least_bits,
                 txnid_most_bits: $request.txnid_most_bits,
@@ -38,11 +38,11 @@ pub(super) fn refusal(command: &Command) -> Option<Command> {
             let request_id = request.request_id;
             CommandNewTxnResponse { request_id, error, message, ..Default::default() }.into()
         }
-        Command::AddPartitionToTxn(request) => refuse!(request, CommandAddPartitionToTxnResponse),
-        Command::AddSubscriptionToTxn(request) => refuse!(request, CommandAddSubscriptionToTxnResponse),
-        Command::EndTxn(request) => refuse!(request, CommandEndTxnResponse),
-        Command::EndTxnOnPartition(request) => refuse!(request, CommandEndTxnOnPartitionResponse),
-        Command::EndTxnOnSubscription(request) => refuse!(request, CommandEndTxnOnSubscriptionResponse),
+        Command::AddPartitionToTxn(request) => reject!(request, CommandAddPartitionToTxnResponse),
+        Command::AddSubscriptionToTxn(request) => reject!(request, CommandAddSubscriptionToTxnResponse),
+        Command::EndTxn(request) => reject!(request, CommandEndTxnResponse),
+        Command::EndTxnOnPartition(request) => reject!(request, CommandEndTxnOnPartitionResponse),
+        Command::EndTxnOnSubscription(request) => reject!(request, CommandEndTxnOnSubscriptionResponse),
         _ => return None,
     })
 }

@@ -1,13 +1,15 @@
-//! Topic-list watches: WATCH_TOPIC_LIST (PIP-145).
+//! Topic list watches: WATCH_TOPIC_LIST (PIP-145).
 //!
-//! A watch is a task. Its response and its updates wait in the lane of answers, so no update overtakes the response.
+//! Each watch is a task. Its response and its updates go through the connection's response queue, so no
+//! update overtakes the response.
 //!
-//! The command carries no properties, so they are taken from the client's listing. After a reconnect there is none
-//! yet, and a list made with the wrong properties would subscribe the client to the wrong topics. Such a watch names no
-//! topics and sends *hints* instead: empty updates with a hash that no list has. The Java client reacts to a hint by
-//! repeating its WATCH_TOPIC_LIST, and lists with its properties if that is refused.
+//! The command carries no properties, so weir takes them from the client's listing. After a reconnect there
+//! is no listing yet, and a list built with the wrong properties would subscribe the client to the wrong
+//! topics. Such a watch returns no topics and sends *hints* instead: empty updates with a hash that matches
+//! no list. The Java client reacts to a hint by repeating its WATCH_TOPIC_LIST, and lists with its properties
+//! if that is rejected.
 //!
-//! Source of the rules: Pulsar `TopicListService` and `PatternMultiTopicsConsumerImpl.recheckTopicsChange`.
+//! Source: Pulsar `TopicListService` and `PatternMultiTopicsConsumerImpl.recheckTopicsChange`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,18 +36,20 @@ use super::topics::{FRAMED, NARROW, fits, plausible_hash};
 /// The hash in a hint. Real hashes are hexadecimal.
 const HINT_HASH: &str = "unknown";
 
-/// The least time between two hints of one watch. Each hint costs a listing.
+/// Minimum interval between two hints of one watch. Each hint causes a listing.
 const HINT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A watch of this connection. Dropping it ends the watch.
 pub(super) struct Watcher {
     task: AbortOnDropHandle<()>,
-    /// Set while the next WATCH_TOPIC_LIST with this id is to be refused, which makes the client list.
+    /// Set while the next WATCH_TOPIC_LIST with this ID must be rejected, which makes the client request a
+    /// listing.
     must_list: Arc<AtomicBool>,
 }
 
 impl Connection<'_> {
-    /// Begins a watch, or begins it anew: a client that is not sure of its list sends its watcher's id again.
+    /// Starts or restarts a watch. A client that is unsure of its list repeats the request with the same
+    /// watcher ID.
     pub(super) async fn watch_topics(&mut self, request: CommandWatchTopicList) -> Result<(), Ended> {
         let CommandWatchTopicList { request_id, watcher_id, namespace, topics_pattern, topics_hash } =
             request;
@@ -75,9 +79,9 @@ impl Connection<'_> {
         let response = async move {
             let _admitted = admitted;
             let (respond, response) = oneshot::channel();
-            // The task is gone if the watch was closed or repeated first. Receiving fails then.
+            // If the watch was closed or restarted first, its task has ended and the receive below fails.
             let _gone = ask.send(respond);
-            let closed = Refused::not_allowed("the watch was closed before it had begun");
+            let closed = Refused::not_allowed("the watch was closed before it started");
             Some(response.await.unwrap_or_else(|_gone| frames::error(request_id, closed.code, closed.text)))
         };
         Ok(self.answers.push_large(response).await?)
@@ -87,7 +91,7 @@ impl Connection<'_> {
         if !self.has_room() {
             let most = self.service.limits.handles_per_connection;
             return Err(Refused::not_allowed(format!(
-                "the connection has {most} producers, consumers and watchers, no more are taken"
+                "too many producers, consumers and watchers on this connection; the limit is {most}"
             )));
         }
         let namespace = NamespaceName::new(namespace)?;
@@ -97,14 +101,14 @@ impl Connection<'_> {
         }
     }
 
-    /// Ends a watch. One that is not there has ended.
+    /// Closes a watch. An unknown watch is treated as already closed.
     pub(super) async fn close_watch(&mut self, request: CommandWatchTopicListClose) -> Result<(), Ended> {
         self.watchers.remove(&request.watcher_id);
         Ok(self.answers.answer(frames::success(request.request_id)).await?)
     }
 }
 
-/// Yields the place for a response when that response is next in the lane.
+/// Yields the sender for a response once that response reaches the front of the queue.
 type Turn = oneshot::Receiver<oneshot::Sender<Outgoing>>;
 
 /// The task of one watch.
@@ -123,9 +127,9 @@ struct WatchTask {
 }
 
 impl WatchTask {
-    /// Sends the response, and then updates or hints until the watch or its connection ends.
+    /// Sends the response, then updates or hints until the watch or its connection ends.
     async fn run(self, namespace: NamespaceName, pattern: String, turn: Turn) {
-        // Subscribed before the response, so that the listing which follows it misses no change.
+        // Subscribe before responding, so that the client's next listing misses no change.
         let changes = self.service.listing.changes(&namespace);
         let begun = self.begin(namespace, pattern).await;
         let Ok(place) = turn.await else { return };
@@ -140,7 +144,7 @@ impl WatchTask {
                 Err(refused) => respond(self.refusal(refused)),
             },
             Ok(None) if self.is_repeated => {
-                let text = "a watch carries no properties; ask for the topics of the namespace instead";
+                let text = "a watch carries no properties; list the topics of the namespace instead";
                 respond(self.refusal(Refused::not_allowed(text)));
                 let _closed = self.send_hints(changes, false).await;
             }
@@ -153,7 +157,8 @@ impl WatchTask {
         }
     }
 
-    /// Returns `None` if the client's properties are not certain, and it is to get hints.
+    /// Starts the watch. Returns `None` if the client's properties are uncertain and it must get hints
+    /// instead.
     async fn begin(&self, namespace: NamespaceName, pattern: String) -> Result<Option<Watch>, Refused> {
         if self.must_list.swap(false, Ordering::Relaxed) {
             return Ok(None);
@@ -180,7 +185,7 @@ impl WatchTask {
     }
 
     fn refusal(&self, refused: Refused) -> Outgoing {
-        debug!(request_id = self.request_id, code = %refused.code, text = refused.text, "watch refused");
+        debug!(request_id = self.request_id, code = %refused.code, text = refused.text, "watch rejected");
         frames::error(self.request_id, refused.code, refused.text)
     }
 
@@ -206,13 +211,13 @@ impl WatchTask {
                 Some(frames::holding(update_frame(watcher_id, &change, max_frame), reservation))
             };
             self.answers.push_large(update).await?;
-            // Changes that happen meanwhile become one update.
+            // Changes in the meantime are merged into one update.
             let _dropped = is_encoded.await;
         }
         Ok(())
     }
 
-    /// Sends a hint after each change, and first of all if `at_once`.
+    /// Sends a hint after each change, and also at the start if `immediately` is set.
     async fn send_hints(&self, mut changes: ChangeSignal, at_once: bool) -> Result<(), Closed> {
         let hint = || frames::simple(empty_update(self.watcher_id, HINT_HASH));
         if at_once {
@@ -238,6 +243,6 @@ fn update_frame(watcher_id: u64, change: &ListChange, max_frame: usize) -> Outgo
     let empty = empty_update(watcher_id, &hash);
     let frame =
         frames::simple(CommandWatchTopicUpdate { new_topics: new, deleted_topics: deleted, ..empty.clone() });
-    // A hash that the client's list does not have makes it ask for the whole list.
+    // An empty update with the new hash makes the client request the whole list.
     if frame.head.len() > max_frame { frames::simple(empty) } else { frame }
 }

@@ -1,4 +1,4 @@
-//! Class filters: what consumers register (302), and pulls that are judged by it.
+//! Class filters: registration by consumers (request 302), and the scan of a filtered pull.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,14 +16,14 @@ use super::errors::{Fault, Refused};
 use super::offsets::blocking;
 use super::pull::{HeldUp, Looked, MAX_LOOKING, MAX_SCANNED, Pull};
 
-/// The most messages that one call judges.
+/// Maximum number of messages per filter call.
 const MAX_JUDGED: usize = 1_024;
 
-/// The most bytes of messages that one call judges, but for one that is larger.
+/// Maximum bytes of messages per filter call. A larger message is evaluated alone.
 const MAX_JUDGED_BYTES: usize = 4 * 1024 * 1024;
 
 impl Peer {
-    /// A consumer registers its filter, as it does every thirty seconds.
+    /// Handles a filter registration, which consumers repeat every 30 seconds.
     pub(super) async fn register_class(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = RegisterFilterClass::read(&frame.fields)?;
         check_topic_name(&header.topic)?;
@@ -37,7 +37,8 @@ impl Peer {
         Ok(Answer { remark: remark(is_in_force), ..Answer::done() })
     }
 
-    /// Looks at messages from an offset on, as a pull with an expression does, and has the group's filter judge them.
+    /// Scans the queue from offset `from`, like a pull with an expression, and evaluates the messages with
+    /// the group's filter.
     pub(super) async fn look(
         &self,
         pull: &Pull,
@@ -47,7 +48,7 @@ impl Peer {
         let service = &self.service;
         let mut looked = Looked::from(from);
         let filters = &service.filters;
-        // Consumers of one process may share a connection, and begin one after the other.
+        // Consumers in one process may share a connection and start at different times.
         let known = service.groups.subscription(&pull.group, &pull.topic);
         let began = known.map_or(self.connected, |known| known.since.max(self.connected));
         let chain = match filters.chain_of_pull(&pull.topic, &pull.group, named, awaited(pull.version, began))
@@ -59,7 +60,8 @@ impl Peer {
             }
         };
         let start = Instant::now();
-        // What is judged and not sent is judged again: so as few as may be enough, and more when they are not.
+        // Messages that are evaluated but not sent are evaluated again by the next pull. Start with the
+        // smallest batch that may suffice, and grow it if it does not.
         let mut chunk = chain.enough_for(pull.max).clamp(pull.max, MAX_JUDGED);
         while looked.next - from < MAX_SCANNED && start.elapsed() < MAX_LOOKING {
             if looked.next >= pull.queue.end() {
@@ -73,14 +75,14 @@ impl Peer {
             let entries = blocking(move || queue.read(at, chunk, MAX_JUDGED_BYTES)).await?;
             let Some(first) = entries.first().map(|entry| entry.offset) else { break };
             if !entries.iter().any(|entry| pull.converts(entry)) {
-                // The filter may be slow.
+                // Release the excess now, because the filter may be slow.
                 reservation.shrink(entries.iter().map(|entry| entry.bytes.len()).sum());
             }
             if chain.wants_witness() {
                 let queue = pull.queue.clone();
                 let newest =
                     blocking(move || queue.read(queue.end().saturating_sub(1), 1, MAX_JUDGED_BYTES)).await?;
-                // Whatever keeps the filter from being asked does so below, too.
+                // An error here recurs in the evaluation below, which handles it.
                 let _ = service.judged(as_witness, chain.clone(), &pull.topic, newest).await;
             }
             let judged = service.judged(Worker::judge_turn, chain.clone(), &pull.topic, entries).await?;
@@ -93,7 +95,7 @@ impl Peer {
             };
             let store_host = Message::id_of(&messages[0].bytes).map_or(self.store_host(), |id| id.store_host);
             let has_enough = self.collect(pull, named, &mut looked, messages, fates, reservation).await?;
-            // The others are evaluated again by the next pull.
+            // Record only the handled messages. The next pull evaluates the rest again.
             let passed = (first..looked.next).map(|offset| pull.queue.locator(offset));
             service.record(&pull.topic, &pull.group, &verdicts, store_host, passed);
             let n = usize::try_from(looked.next - from).unwrap_or(usize::MAX);
@@ -108,7 +110,7 @@ impl Peer {
     }
 }
 
-/// When a filter that cannot be asked now is asked again.
+/// Returns the delay before a blocked pull tries the filter again.
 pub(super) fn pause_of(held_up: &HeldUp) -> Option<std::time::Duration> {
     match held_up {
         HeldUp::Paused(Paused { retry_after, .. }) => Some(*retry_after),

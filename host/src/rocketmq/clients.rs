@@ -1,4 +1,4 @@
-//! What clients say of themselves: heartbeats, ends, expressions; and who is in a group.
+//! Client management requests: heartbeats, unregistration, expression checks and group membership.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,24 +18,24 @@ use super::connection::{ANSWERED, Answer, Peer};
 use super::errors::{Fault, Refused};
 use super::selection::Selection;
 
-/// The most groups that one client may be in.
+/// Maximum number of groups per client.
 const MAX_GROUPS_OF_CLIENT: usize = 1_000;
 
-/// So much is told of what is wrong with an expression, in characters.
+/// Maximum length in characters of a logged expression error.
 const MAX_TOLD: usize = 300;
 
-/// The longest client id, in bytes.
+/// Maximum length of a client ID in bytes.
 pub(super) const MAX_CLIENT_ID: usize = 1_024;
 
 impl Peer {
-    /// A client is there, with its groups.
+    /// Handles a heartbeat, which registers the client's producer and consumer groups.
     pub(super) async fn heartbeat(self: &Arc<Self>, frame: &Frame) -> Result<Answer, Refused> {
         let heartbeat: Heartbeat = from_body(&frame.body)?;
         let n = heartbeat.consumer_data_set.len().max(heartbeat.producer_data_set.len());
         if n > MAX_GROUPS_OF_CLIENT || heartbeat.client_id.len() > MAX_CLIENT_ID {
             let remark = format!(
-                "a client may be in {MAX_GROUPS_OF_CLIENT} groups and have an id of {MAX_CLIENT_ID} bytes; \
-                 this one is in {n}, with an id of {} bytes",
+                "a client may be in at most {MAX_GROUPS_OF_CLIENT} groups and have an id of at most \
+                     {MAX_CLIENT_ID} bytes; this one is in {n}, with an id of {} bytes",
                 heartbeat.client_id.len()
             );
             return Err(Refused::new(Fault::Request, remark));
@@ -47,18 +47,18 @@ impl Peer {
         self.version.store(frame.version, Ordering::Relaxed);
         *self.language.lock() = frame.language;
         let producers = heartbeat.producer_data_set.into_iter().map(|group| group.group_name);
-        // A longer name cannot be a group's, and sending works without it.
+        // A longer name is not a valid group, and sending works without registering it.
         let producers = producers.filter(|name| name.len() <= MAX_GROUP_NAME).collect();
         self.service.producers.set(self, &heartbeat.client_id, producers);
         let mut result = Ok(Answer::done());
         for group in &heartbeat.consumer_data_set {
-            // One bad group must not keep the other groups of the client from consuming.
+            // One invalid group must not stop the client's other groups from consuming.
             if let Err(refused) = self.join(&heartbeat.client_id, group).await {
                 result = result.and(Err(refused));
             }
         }
         if self.closed.is_cancelled() {
-            // The connection was cleaned up while this request was under way.
+            // The connection was cleaned up while this request was in flight.
             self.leave();
         }
         self.service.save_subscriptions().await;
@@ -68,7 +68,7 @@ impl Peer {
     async fn join(self: &Arc<Self>, client: &str, group: &ConsumerData) -> Result<(), Refused> {
         let name = &group.group_name;
         check_group_name(name)?;
-        // Messages of a group whose members each get all do not come again.
+        // Broadcasting groups have no retry topic.
         if group.message_model == MessageModel::Clustering {
             let longest = MAX_QUEUE_TOPIC_NAME - RETRY.len();
             if name.len() > longest {
@@ -89,21 +89,22 @@ impl Peer {
         self.service.producers.leave(self.id);
     }
 
-    /// Asks a member of a group what it subscribes to, when its pulls know more than its heartbeats have told.
+    /// Queries a group member for its subscriptions when its pull has a newer version than its heartbeats.
     ///
-    /// A stock client has a new version after each rebalance. The heartbeat that tells it is left out while another one
-    /// is under way, as on a busy machine at the start: the next comes thirty seconds later, and RocketMQ refuses the
-    /// client's pulls until then.
+    /// A stock client increments the version after each rebalance, but skips the heartbeat that reports it if
+    /// another is in flight, as happens at startup on a busy machine. The next heartbeat follows 30 seconds
+    /// later, and RocketMQ rejects the client's pulls until then.
     pub(super) async fn ask_subscriptions(&self, pull: &PullMessage) {
-        // As many as may wait for messages.
+        // These queries share the limit of long-polling pulls.
         let Ok(_place) = Arc::clone(&self.waiting).try_acquire_owned() else { return };
-        // Its other queues ask for the same.
+        // Pulls for the client's other queues would send the same query.
         let mut silent = self.silent_until.lock().await;
         if silent.is_some_and(|until| Instant::now() < until) || !self.is_behind(pull) {
             return;
         }
         let group = &pull.consumer_group;
-        // It is unknown until the first heartbeat on this connection. Java clients answer without it.
+        // The client ID is unknown until the first heartbeat on this connection. Java clients respond without
+        // it.
         let client_id = self.service.groups.client(group, self.id).unwrap_or_default();
         let header = GetConsumerRunningInfo { consumer_group: group.clone(), client_id, jstack_enable: None };
         let Some(answer) = self.ask(RequestCode::GetConsumerRunningInfo, &header).await else {
@@ -112,12 +113,12 @@ impl Peer {
         };
         match from_body::<ConsumerRunningInfo>(&answer.body) {
             Ok(info) => self.service.groups.update(group, &info.subscription_set),
-            Err(error) => debug!(code = answer.code, %error, "a client does not say what it subscribes to"),
+            Err(error) => debug!(code = answer.code, %error, "cannot decode the client's subscriptions"),
         }
         self.service.save_subscriptions().await;
     }
 
-    /// A client's group ends.
+    /// Removes a client from a producer or consumer group.
     pub(super) async fn unregister(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = UnregisterClient::read(&frame.fields)?;
         if let Some(group) = &header.consumer_group {
@@ -130,7 +131,7 @@ impl Peer {
         Ok(Answer::done())
     }
 
-    /// Who is in a group.
+    /// Returns the client IDs of a group's members.
     pub(super) fn members(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Group { consumer_group } = Group::read(&frame.fields)?;
         let members = self.service.groups.members(&consumer_group);
@@ -141,7 +142,7 @@ impl Peer {
         Ok(Answer::body(to_body(&ConsumerList { consumer_id_list: members })))
     }
 
-    /// Whether an expression can be used.
+    /// Validates a subscription expression.
     pub(super) fn check_client(&self, frame: &Frame) -> Result<Answer, Refused> {
         let CheckClient { subscription_data: data, group, .. } = from_body(&frame.body)?;
         if data.class_filter_mode {
@@ -152,11 +153,11 @@ impl Peer {
             check_group_name(&group)?;
             check_topic_name(&data.topic)?;
             let error: String = error.to_string().chars().take(MAX_TOLD).collect();
-            // A client knows yes and no; this is a yes at RocketMQ.
+            // The response can only accept or reject, and RocketMQ accepts this expression.
             warn!(
                 group,
                 topic = data.topic,
-                "a part of an expression is passed over, as RocketMQ does: {error}"
+                "ignoring part of an expression, as RocketMQ does: {error}"
             );
         }
         Ok(Answer::done())

@@ -1,7 +1,8 @@
-//! One connection: it reads frames, starts what each asks for, and sends answers as they come.
+//! RocketMQ connection: reads frames, starts a task for each request, and sends the responses as they
+//! complete.
 //!
-//! Requests are answered in any order; a client knows them by their number. Only messages that are sent are
-//! put into their queue in the order in which they came.
+//! Responses may be sent in any order, since the client matches them by request ID. Only sent messages are
+//! appended to their queue in arrival order.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -30,38 +31,38 @@ use weir_wire::rocketmq::{Fields, Frame, Language, Limits, RequestCode, Response
 use super::Service;
 use super::errors::{Fault, Refused};
 
-/// The memory that is reserved for one read of the store: the largest message, and smaller ones before it.
+/// Memory reserved for one read from the store: the largest message plus smaller ones before it.
 const READ_BYTES: usize = MAX_BODY + 512 * 1024;
 
-/// The longest remark of a response, in bytes. Remarks quote the request, which may be large.
+/// Maximum length in bytes of a response remark. Remarks quote the request, which may be large.
 const MAX_REMARK: usize = 4 * 1024;
 
-/// What a frame may have beyond the largest message: its header.
+/// Allowance for the frame header on top of the maximum message size.
 const FRAME_PADDING: usize = 256 * 1024;
 
-/// A connection from which no whole frame came for so many times `limits.keep-alive` is closed: two minutes,
-/// unless it is configured otherwise, as in RocketMQ. Clients send something every thirty seconds.
+/// Idle timeout as a multiple of `limits.keep-alive`: two minutes by default, as in RocketMQ. Only complete
+/// frames count as activity, and clients send one every 30 seconds.
 const IDLE_KEEP_ALIVES: u32 = 4;
 
-/// How long a connection is still read after a stop, so that pulls on their way are refused. A 4.2.0 client waits thirty
-/// seconds for a response, even if the connection is closed.
+/// How long a connection is still read during shutdown, so that in-flight pulls get an error. A 4.2.0 client
+/// waits 30 seconds for a response, even on a closed connection.
 const STOP_GRACE: Duration = Duration::from_millis(250);
 
-/// How long a peer may take to answer what it is asked.
+/// Timeout for a request that weir sends to a client.
 pub(super) const ANSWERED: Duration = Duration::from_secs(3);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
-/// Why a connection ends.
+/// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
-    /// The peer is gone.
+    /// The peer disconnected.
     #[error(transparent)]
     Gone(#[from] Closed),
     /// The socket failed.
     #[error(transparent)]
     Socket(#[from] std::io::Error),
-    /// The peer does not keep to the protocol.
+    /// The peer violated the protocol.
     #[error("{0}")]
     Violation(String),
 }
@@ -75,63 +76,64 @@ impl From<large::Ended> for Ended {
     }
 }
 
-/// What the requests of one connection share. Groups keep it to tell their members what changed.
+/// State shared by the requests of one connection. Groups hold it to notify their members of changes.
 pub(super) struct Peer {
-    /// A number of its own.
+    /// Unique connection ID.
     pub(super) id: u64,
     pub(super) service: Arc<Service>,
-    /// The address at which the peer reached us.
+    /// The local address that the peer connected to.
     pub(super) local: SocketAddr,
-    /// The peer's own.
+    /// The peer's address.
     pub(super) remote: SocketAddr,
-    /// A frame keeps the reservations of its request and its body until it is written.
+    /// Each queued frame holds the reservations of its request and its body until it is written.
     outbox: Outbox<[Option<Reservation>; 2]>,
-    /// For stored messages, and the responses that are made of them.
+    /// Memory budget for stored messages and the responses built from them.
     responses: Share,
-    /// For other large responses, which must not compete with the connection's own pulls.
+    /// Memory budget for other large responses, which must not compete with the connection's own pulls.
     lists: Share,
-    /// As many permits as there may be pulls that wait for messages.
+    /// One permit per long-polling pull.
     pub(super) waiting: Arc<Semaphore>,
-    /// As many permits as there may be bytes sent and not yet durable.
+    /// One permit per byte that is sent but not yet durable.
     pub(super) publishing: Arc<Semaphore>,
-    /// When it connected.
+    /// When the peer connected.
     pub(super) connected: std::time::Instant,
-    /// The version that its last heartbeat had.
+    /// The client version from the last heartbeat.
     pub(super) version: AtomicI32,
-    /// What its client is written in, as that said.
+    /// The client's language from the last heartbeat.
     pub(super) language: Mutex<Language>,
-    /// Ends what waits.
+    /// Cancelled when the connection ends, to wake pending requests.
     pub(super) closed: CancellationToken,
     next_opaque: AtomicI32,
-    /// What it was asked and has not answered, by number.
+    /// Pending requests to the client, by request ID.
     asked: Mutex<HashMap<i32, oneshot::Sender<Frame>>>,
-    /// Until when it is not asked for its subscriptions, as it did not answer. Held while it is asked.
+    /// End of the backoff after the client did not answer a subscription query. Locked during a query.
     pub(super) silent_until: tokio::sync::Mutex<Option<Instant>>,
 }
 
-/// What a request is answered with.
+/// The response to a request.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) code: ResponseCode,
     pub(super) remark: Option<String>,
     pub(super) fields: Fields,
     pub(super) body: Bytes,
-    /// The memory of `body`, if it was reserved in advance.
+    /// The reservation for `body`, if it was made in advance.
     pub(super) reservation: Option<Reservation>,
 }
 
-/// What a request holds until its response is queued, so that a client that does not read is not read either.
+/// The resources that a request holds until its response is queued. This applies backpressure to a client
+/// that does not read.
 pub(super) struct Permits {
-    /// One of `limits.pending-requests`.
+    /// A permit of `limits.pending-requests`.
     pub(super) working: Option<OwnedSemaphorePermit>,
-    /// Replaces `working` while a pull waits for messages.
+    /// Replaces `request` while a pull waits for messages.
     pub(super) waiting: Option<OwnedSemaphorePermit>,
-    /// The memory of the request's frame.
+    /// The reservation for the request's frame.
     pub(super) frame: Option<Reservation>,
 }
 
 impl Answer {
-    /// Done, and nothing to say.
+    /// Returns an empty success response.
     pub(super) fn done() -> Self {
         Self {
             code: ResponseCode::Success,
@@ -142,17 +144,17 @@ impl Answer {
         }
     }
 
-    /// Done, with this header.
+    /// Returns a success response with this header.
     pub(super) fn header(header: &impl Header) -> Self {
         Self { fields: header.write(), ..Self::done() }
     }
 
-    /// Done, with this JSON body.
+    /// Returns a success response with this JSON body.
     pub(super) fn json(body: &serde_json::Value) -> Self {
         Self::body(body.to_string().into_bytes())
     }
 
-    /// Done, with this body.
+    /// Returns a success response with this body.
     pub(super) fn body(body: Vec<u8>) -> Self {
         Self { body: body.into(), ..Self::done() }
     }
@@ -165,17 +167,17 @@ impl From<Refused> for Answer {
     }
 }
 
-/// Serves one connection to its end.
+/// Serves a connection until it ends.
 pub(super) async fn run(
     socket: TcpStream,
     remote: SocketAddr,
     service: &Arc<Service>,
     stop: CancellationToken,
 ) {
-    // Answers are small and waited for: never hold one back to fill a segment.
+    // Responses are small and latency-sensitive, so disable Nagle's algorithm.
     let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
         Ok(local) => local,
-        Err(error) => return debug!(%error, "a connection was gone before it was served"),
+        Err(error) => return debug!(%error, "the connection closed before it could be served"),
     };
     let limits = &service.limits;
     let idle = limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES);
@@ -215,10 +217,10 @@ pub(super) async fn run(
     };
     match &ended {
         Ok(()) => debug!("closed"),
-        Err(Ended::Gone(_) | Ended::Socket(_)) => debug!("the peer is gone"),
+        Err(Ended::Gone(_) | Ended::Socket(_)) => debug!("the peer disconnected"),
         Err(Ended::Violation(reason)) => {
             service.metrics.rocketmq_protocol_errors.inc();
-            info!(%reason, "closed by us");
+            info!(%reason, "closing the connection");
         }
     }
     peer.closed.cancel();
@@ -228,7 +230,7 @@ pub(super) async fn run(
     if written {
         return;
     }
-    // What is under way is still answered, unless the peer broke the rules.
+    // Finish in-flight requests, unless the peer violated the protocol.
     let violated = matches!(ended, Err(Ended::Violation(_)));
     let patience = if violated { Duration::ZERO } else { limits.drain_timeout / 2 };
     let abort = writing.abort_handle();
@@ -243,12 +245,13 @@ pub(super) async fn run(
 }
 
 impl Peer {
-    /// The broker's address, as this peer reaches it.
+    /// Returns the broker's address as this peer sees it.
     pub(super) fn store_host(&self) -> SocketAddr {
         SocketAddr::new(self.local.ip().to_canonical(), self.service.port)
     }
 
-    /// Waits for the memory that one read of the store may take. The caller must not hold any of it already.
+    /// Reserves the memory for one read from the store, waiting if necessary. The caller must not already
+    /// hold a part of that budget.
     pub(super) async fn reserve_read(&self) -> Result<Reservation, Refused> {
         tokio::select! {
             biased;
@@ -257,7 +260,7 @@ impl Peer {
         }
     }
 
-    /// As [`reserve_read`](Self::reserve_read), without waiting.
+    /// Like [`reserve_read`](Self::reserve_read), but does not wait.
     pub(super) fn try_reserve_read(&self) -> Option<Reservation> {
         self.responses.try_reserve(READ_BYTES)
     }
@@ -272,9 +275,9 @@ impl Peer {
         let frame = limits.max_message_size.bytes().saturating_add(FRAME_PADDING);
         let memory = self.service.memory.requests.share();
         let mut frames = Frames::new(socket, Limits { frame, ..Limits::default() }, memory);
-        // As many permits as there may be requests that are worked on.
+        // One permit per request in progress.
         let working = Arc::new(Semaphore::new(limits.pending_requests));
-        let silent = |_elapsed| Ended::Violation(format!("no whole frame came for {idle:?}"));
+        let silent = |_elapsed| Ended::Violation(format!("no complete frame received for {idle:?}"));
         let mut has_asked = false;
         loop {
             let RawFrame { bytes, reservation } = match timeout(idle, frames.next()).await.map_err(silent)? {
@@ -291,7 +294,7 @@ impl Peer {
                 match self.asked.lock().remove(&frame.opaque) {
                     // The requester may have stopped waiting.
                     Some(asked) => drop(asked.send(frame)),
-                    None => debug!(opaque = frame.opaque, "a response came; nothing was asked"),
+                    None => debug!(opaque = frame.opaque, "received a response to no pending request"),
                 }
                 continue;
             }
@@ -302,7 +305,7 @@ impl Peer {
         }
     }
 
-    /// Takes a request that is larger than any message may be.
+    /// Handles a request that exceeds the frame size limit.
     async fn read_large(self: &Arc<Self>, frames: &mut Frames, requests: &TaskTracker) -> Result<(), Ended> {
         let service = &self.service;
         match frames.large(service.largest_filter, &service.large).await? {
@@ -321,7 +324,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Starts what a request asks for. Messages are put into their queue before this returns.
+    /// Starts the handler for a request. Sent messages are appended to their queue before this returns.
     async fn start(self: &Arc<Self>, mut frame: Frame, mut permits: Permits, requests: &TaskTracker) {
         let peer = Arc::clone(self);
         match RequestCode::of(frame.code) {
@@ -340,7 +343,7 @@ impl Peer {
                 })
             }
             Some(RequestCode::PullMessage | RequestCode::LitePullMessage) => {
-                // One that waits lets go of its permit, and of whatever else came with it.
+                // A waiting pull releases its request permit, so it must not retain the rest of the frame.
                 let fields = std::mem::take(&mut frame.fields);
                 (frame.body, frame.remark) = (Bytes::new(), None);
                 requests.spawn(async move {
@@ -358,8 +361,8 @@ impl Peer {
         };
     }
 
-    /// Waits until so many bytes more may be there that were sent and are not yet durable; they count until what it gives
-    /// back is dropped.
+    /// Reserves `bytes` of the connection's limit on data that is not yet durable, waiting if necessary.
+    /// Dropping the permit releases them.
     pub(super) async fn publish(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
         let most = self.service.limits.pending_publish.bytes().max(1);
         let bytes = u32::try_from(bytes.clamp(1, most)).unwrap_or(u32::MAX);
@@ -378,9 +381,10 @@ impl Peer {
             RequestCode::RegisterMessageFilterClass => self.register_class(frame).await,
             RequestCode::ConsumerSendMsgBack => self.send_back(frame).await,
             RequestCode::DeleteTopicInBroker => self.delete_topic(frame).await,
-            // The name server forgot it with the broker.
+            // Deleting the topic in the broker already removed it from the name server.
             RequestCode::DeleteTopicInNameServer => Ok(Answer::done()),
-            // Tools send it when they delete a topic. There is nothing to delete, as storing such settings is refused.
+            // Admin tools send this when they delete a topic. There is nothing to delete, because weir
+            // rejects KV configuration.
             RequestCode::DeleteKvConfig => Ok(Answer::done()),
             RequestCode::GetConsumerListByGroup => self.members(frame),
             RequestCode::CheckClientConfig => self.check_client(frame),
@@ -419,23 +423,23 @@ impl Peer {
         }
     }
 
-    async fn answer(&self, request: &Frame, answer: Result<Answer, Refused>, mut permits: Option<Permits>) {
-        let answer = answer.and_then(|answer| self.within_budget(answer)).unwrap_or_else(|refused| {
-            debug!(request = request.code, code = ?refused.code, remark = refused.remark, "refused");
+    async fn answer(&self, request: &Frame, result: Result<Answer, Refused>, mut permits: Option<Permits>) {
+        let response = result.and_then(|response| self.within_budget(response)).unwrap_or_else(|refused| {
+            debug!(request = request.code, code = ?refused.code, remark = refused.remark, "request rejected");
             refused.into()
         });
         if request.is_one_way() {
             return;
         }
-        let Answer { code, remark, fields, body, reservation } = answer;
+        let Answer { code, remark, fields, body, reservation } = response;
         let frame = Frame { fields, ..request.response(code, remark) };
-        // The request's memory covers a header that grows with the request, such as the ids of a batch.
+        // The request's reservation covers a header that grows with the request, such as the IDs of a batch.
         let of_request = permits.as_mut().and_then(|permits| permits.frame.take());
-        // Gone: then nobody wants to know.
+        // If the client has disconnected, the response is not needed.
         let _gone = self.send_frame(&frame, body, [of_request, reservation]).await;
     }
 
-    /// Makes the reservation of a response match its body. A large body for which there is no memory is refused.
+    /// Adjusts a response's reservation to its body. Fails if the body is large and no memory is available.
     fn within_budget(&self, mut answer: Answer) -> Result<Answer, Refused> {
         let size = answer.body.len();
         match &mut answer.reservation {
@@ -444,8 +448,8 @@ impl Peer {
             None => {
                 let busy = || {
                     let remark = format!(
-                        "there is no memory for a response of {size} bytes (limits.pending-deliveries, \
-                         limits.all-deliveries); try again"
+                        "not enough memory for a response of {size} bytes \
+                             (limits.pending-deliveries, limits.all-deliveries); try again"
                     );
                     Refused::new(Fault::TooMany, remark)
                 };
@@ -463,7 +467,7 @@ impl Peer {
     ) -> Result<(), Closed> {
         let mut head = BytesMut::new();
         if let Err(error) = encode_head(frame, body.len(), &mut head) {
-            info!(%error, "an answer is too large");
+            info!(%error, "the response is too large");
             let refused = Refused::new(Fault::Request, error.to_string());
             let refused = Frame {
                 code: refused.code.number(),
@@ -471,14 +475,15 @@ impl Peer {
                 fields: Fields::new(),
                 ..frame.clone()
             };
-            // A sentence fits.
+            // An error message always fits.
             let _written = encode_head(&refused, 0, &mut head);
             return self.outbox.send(head.freeze()).await;
         }
         self.outbox.deliver(Outgoing { head: head.freeze(), body }, reservations).await
     }
 
-    /// Asks the peer something and waits for its answer, for [`ANSWERED`] at most: not every client knows every question.
+    /// Sends a request to the client and waits up to [`CLIENT_REQUEST_TIMEOUT`] for the response. Not every
+    /// client supports every request.
     pub(super) async fn ask(&self, code: RequestCode, header: &impl Header) -> Option<Frame> {
         let opaque = self.next_opaque.fetch_add(1, Ordering::Relaxed);
         let (asked, answer) = oneshot::channel();
@@ -488,21 +493,21 @@ impl Peer {
             self.send_frame(&question, Bytes::new(), [None, None]).await.ok()?;
             answer.await.ok()
         };
-        let answer = tokio::select! {
-            answer = timeout(ANSWERED, asking) => answer.ok().flatten(),
+        let response = tokio::select! {
+            result = timeout(ANSWERED, asking) => result.ok().flatten(),
             () = self.closed.cancelled() => None,
         };
         self.asked.lock().remove(&opaque);
-        answer
+        response
     }
 
-    /// Sends the peer a request that wants no answer. Waits for nobody: what cannot be sent at once is sent later,
-    /// or never, if the peer is gone.
+    /// Sends a one-way request to the client without waiting. It is queued in the background, and dropped if
+    /// the client disconnects.
     pub(super) fn tell(self: &Arc<Self>, code: RequestCode, header: &impl Header) {
         self.tell_with(code, header, Bytes::new());
     }
 
-    /// The same with a body.
+    /// Like [`notify`](Self::notify), with a body.
     pub(super) fn tell_with(self: &Arc<Self>, code: RequestCode, header: &impl Header, body: Bytes) {
         let opaque = self.next_opaque.fetch_add(1, Ordering::Relaxed);
         let frame = Frame::one_way(code, opaque, header.write());

@@ -15,26 +15,26 @@ use super::later::{self, DEAD};
 use super::offsets::blocking;
 
 impl Peer {
-    /// Deletes a topic with its messages (215).
+    /// Deletes a topic with its messages (request 215).
     pub(super) async fn delete_topic(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Topic { topic } = Topic::read(&frame.fields)?;
         self.check_loopback("topics")?;
         if topic == later::TOPIC {
-            let remark = format!("{topic} holds what waits for its time, of all topics");
+            let remark = format!("cannot delete {topic}: it holds the delayed messages of all topics");
             return Err(Refused::new(Fault::Forbidden, remark));
         }
         match self.service.queues.delete(&topic).await {
             Ok(()) => info!(topic, by = %self.remote, "topic deleted"),
-            // Tools delete both topics with each group, and stop at the first error.
+            // Admin tools delete a group's retry and dead-letter topics with it, and stop at the first error.
             Err(BrokerError::TopicNotFound(_)) if topic.starts_with(RETRY) || topic.starts_with(DEAD) => {}
             Err(error) => return Err(error.into()),
         }
         Ok(Answer::done())
     }
 
-    /// Deletes a group's class filters and subscriptions, and its offsets if the request says so (207).
+    /// Deletes a group's class filters and subscriptions, and its offsets if requested (request 207).
     ///
-    /// As in RocketMQ, members that are still connected create the group again.
+    /// As in RocketMQ, members that are still connected recreate the group.
     pub(super) async fn delete_group(&self, frame: &Frame) -> Result<Answer, Refused> {
         let DeleteGroup { group_name: group, clean_offset, remove_offset } =
             DeleteGroup::read(&frame.fields)?;
@@ -49,7 +49,7 @@ impl Peer {
             Ok(service.filters.withdraw_group(&name))
         };
         blocking(delete).await?.map_err(|error| {
-            Refused::new(Fault::Stopping, format!("a class filter of {group} cannot be removed: {error}"))
+            Refused::new(Fault::Stopping, format!("cannot remove a class filter of {group}: {error}"))
         })?;
         self.service.decisions.forget(&group);
         self.service.traffic.forget(&group);
@@ -64,7 +64,8 @@ impl Peer {
             return Ok(());
         }
         let remark =
-            format!("{what} are deleted from the broker's own machine only: this request carries no token");
+            format!("{what} can be deleted only from the broker's own machine, because this request carries \
+                 no token");
         Err(Refused::new(Fault::Forbidden, remark))
     }
 }

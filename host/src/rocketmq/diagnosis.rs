@@ -1,4 +1,4 @@
-//! Delivery diagnosis for one message and one group: what `weir message why` reports.
+//! Delivery diagnosis for one message and one group, as reported by `weir message why`.
 
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ use super::offsets::blocking;
 use super::selection::{Selection, Wanted};
 use super::verdicts::batch_of;
 
-/// What is known about a message for one group.
+/// The delivery diagnosis of a message for one group.
 pub(crate) struct Diagnosis {
-    /// One of the states that Pulsar messages have, too.
+    /// The delivery state, from the same set as for Pulsar messages.
     pub(crate) state: &'static str,
-    /// The same as a sentence without its subject.
+    /// A description of the state, as a sentence without its subject.
     pub(crate) reason: String,
-    /// The classes that filter for the group now.
+    /// The group's current filter classes.
     pub(crate) filters: Vec<ClassName>,
     /// The logged decisions about the message, newest first.
     pub(crate) decisions: Vec<Decision>,
-    /// The time of the oldest decision in the group's log, in milliseconds since 1970.
+    /// The time of the oldest decision in the group's log, in milliseconds since the Unix epoch.
     pub(crate) remembered_since: Option<u64>,
     /// The result of a dry run, if one was requested.
     pub(crate) again: Option<Again>,
 }
 
-/// Whether a text has the form of an id that a RocketMQ broker or producer gives a message.
+/// Returns whether `text` has the format of a message ID from a RocketMQ broker or producer.
 pub(crate) fn is_message_id(text: &str) -> bool {
     (32..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -44,25 +44,26 @@ struct Stored {
     queue: Arc<Queue>,
     offset: u64,
     bytes: Bytes,
-    /// It is still in the topic of delayed messages.
+    /// Whether the message is still in the delay topic.
     is_delayed: bool,
 }
 
-/// What selects a group's messages.
+/// The way in which a group selects its messages.
 enum Selector {
     Expression(Selection),
     Class(Arc<Chain>),
-    /// The group subscribes by class and has none, for this reason.
+    /// The group's expression or filter class is unusable, for the given reason.
     Missing(String),
-    /// The group has no consumer, and no class of its own.
+    /// The group has neither a consumer nor a registered class.
     Unknown,
 }
 
 impl Service {
-    /// Diagnoses a message, given by the id that the broker or the producer gave it. With `again`, also evaluates it now.
+    /// Diagnoses a message by its broker-assigned or producer-assigned ID. With `reevaluate`, also evaluates
+    /// it in a dry run.
     ///
     /// # Errors
-    /// When topic, group or message are not found, or the filter takes too long.
+    /// When the topic, group or message is not found, or the filter times out.
     pub(crate) async fn diagnose(
         &self,
         topic: &str,
@@ -100,7 +101,7 @@ impl Service {
         };
         let key = match &by_offset {
             Some(stored) if stored.is_delayed && self.has_passed(later::GROUP, stored) => {
-                // It has moved on to its topic, or to another level.
+                // The message has moved to its topic or to another delay level.
                 let key = Message::properties_of(&stored.bytes);
                 key.and_then(|text| properties::get(text, properties::UNIQUE_KEY))
             }
@@ -117,7 +118,7 @@ impl Service {
         Ok(by_offset)
     }
 
-    /// The message at a physical offset, if it was sent to this topic.
+    /// Reads the message at a physical offset, if it was sent to this topic.
     async fn read_stored(&self, topic: &QueueTopic, locator: i64) -> Result<Option<Stored>, Refused> {
         let Some((place, number, offset)) = self.queues.locate(locator) else { return Ok(None) };
         let Some(queue) = place.queue(number).cloned() else { return Ok(None) };
@@ -160,8 +161,8 @@ impl Service {
         let state = |state, reason: &str| (state, reason.to_owned());
         if stored.is_delayed {
             return match self.has_passed(later::GROUP, stored) {
-                true => state("delayed", "was sent with a delay, and has left the queue that this id names"),
-                false => state("delayed", "waits for the end of the delay that its producer asked for"),
+                true => state("delayed", "was sent with a delay, and has left the queue that this id refers to"),
+                false => state("delayed", "is waiting for the delay that its producer requested"),
             };
         }
         let has_passed = self.has_passed(group, stored);
@@ -172,14 +173,14 @@ impl Service {
             let is_given_up = last.by.is_none() || (self.tries > 0 && failures >= self.tries as usize);
             let dead_letter = ("quarantined", format!("got no verdict, and was moved to {DEAD}{group}"));
             return match last.outcome {
-                OutcomeKind::Rejected => state("rejected", "was rejected by the group's filter"),
+                OutcomeKind::Rejected => state("rejected", "was filtered out by the group's filter"),
                 OutcomeKind::Discarded => {
-                    state("discarded", "made a filter fail, and was skipped as its binding says")
+                    state("discarded", "caused a filter failure, and was skipped under its binding's failure policy")
                 }
                 OutcomeKind::Rescheduled | OutcomeKind::Withheld if has_no_retries => dead_letter,
                 OutcomeKind::Withheld if is_given_up => dead_letter,
                 OutcomeKind::Withheld => {
-                    state("withheld", "made a filter fail, and is evaluated again after a delay")
+                    state("withheld", "caused a filter failure, and will be evaluated again after a delay")
                 }
                 OutcomeKind::Rescheduled => state("rescheduled", "was rescheduled by a filter"),
                 _ if decisions.iter().any(|decision| {
@@ -197,10 +198,10 @@ impl Service {
         }
         match selector {
             Selector::Expression(selection) if !selection.wants(&stored.bytes) => {
-                state("rejected", "is rejected by the group's current expression")
+                state("rejected", "is filtered out by the group's current expression")
             }
             _ if has_passed => state("done", "comes before the offset that the group has committed"),
-            Selector::Missing(reason) => ("paused", format!("waits, because {reason}")),
+            Selector::Missing(reason) => ("paused", format!("is waiting because {reason}")),
             _ => {
                 let committed =
                     self.queues.offset(group, &stored.queue).unwrap_or(0).max(stored.queue.begin());
@@ -240,10 +241,10 @@ impl Service {
     }
 }
 
-/// The result of an expression, as a decision of the built-in filter for its language.
+/// Represents the result of an expression as a decision of the built-in filter for its language.
 fn decision_of(selection: &Selection, message: &[u8]) -> Decision {
     let class = ClassName::new(if selection.is_sql92() { "weir.Sql92" } else { "weir.Tag" });
-    let filter = FilterVersion { class: class.expect("both are class names"), identity: None };
+    let filter = FilterVersion { class: class.expect("both are valid class names"), identity: None };
     let (outcome, by) = match selection.wants(message) {
         true => (OutcomeKind::Accepted, None),
         false => (OutcomeKind::Rejected, Some(0)),

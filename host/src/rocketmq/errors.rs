@@ -1,51 +1,51 @@
-//! What a failure is called on the wire. All answers of this protocol get their code here.
+//! Error mapping for the RocketMQ protocol. Every error response gets its code here.
 
 use weir_broker::{BrokerError, StoreError};
 use weir_wire::rocketmq::json::JsonError;
 use weir_wire::rocketmq::message::MessageError;
 use weir_wire::rocketmq::{FieldError, ResponseCode};
 
-/// A request is answered with this instead of what it asked for.
+/// The error response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
-    /// What the client's code branches on.
+    /// The response code, on which clients branch.
     pub(super) code: ResponseCode,
-    /// What a person reads.
+    /// The human-readable error message.
     pub(super) remark: String,
 }
 
-/// What is wrong with a request.
+/// The kind of a request error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It says, or asks for, what cannot be.
+    /// The request is invalid.
     Request,
-    /// weir does not serve it.
+    /// weir does not support the request.
     NotServed,
-    /// Its sender may not ask for it.
+    /// The client is not permitted to make the request.
     Forbidden,
-    /// A message would be refused whenever it came.
+    /// The message is invalid, so a retry cannot succeed.
     Message,
-    /// The topic is not there.
+    /// The topic does not exist.
     NoTopic,
-    /// What is asked for is not there: an offset of a group, a message.
+    /// The requested group offset or message does not exist.
     NotFound,
-    /// An expression, or the name of a class, cannot be used.
+    /// An expression or class name in the request is invalid.
     Expression,
-    /// The same of one that a group's heartbeats told.
+    /// An expression or class name from the group's heartbeats is invalid.
     Unusable,
-    /// The group's heartbeats told of no such subscription.
+    /// The group's heartbeats reported no such subscription.
     Unsubscribed,
-    /// They told of an older one.
+    /// The group's heartbeats reported an older version of the subscription.
     Outdated,
     /// The group has no members.
     NotOnline,
-    /// There is too much of something; later there may be less.
+    /// A limit was reached; a retry may succeed.
     TooMany,
-    /// weir stops, or has no disk.
+    /// weir is shutting down, or its storage is unavailable.
     Stopping,
 }
 
-/// The one place where a failure gets its code.
+/// Maps an error kind to its response code.
 fn code(fault: Fault) -> ResponseCode {
     match fault {
         Fault::Request => ResponseCode::SystemError,
@@ -69,41 +69,41 @@ impl Refused {
         Self { code: code(fault), remark: remark.into() }
     }
 
-    /// A request that is not served. The blank in front is RocketMQ's.
+    /// Returns the error for an unsupported request code. The leading space matches RocketMQ's text.
     pub(super) fn not_served(code: i32) -> Self {
         Self::new(Fault::NotServed, format!(" request type {code} not supported"))
     }
 
-    /// Work was given up: only while weir stops, or after a bug's panic.
+    /// Returns the error for aborted work, which happens only during shutdown or after a panic.
     pub(super) fn internal(given_up: &impl std::fmt::Display) -> Self {
-        Self::new(Fault::Stopping, format!("it was given up: {given_up}"))
+        Self::new(Fault::Stopping, format!("the request was aborted: {given_up}"))
     }
 
     pub(super) fn no_topic(topic: &str) -> Self {
         Self::new(Fault::NoTopic, format!("topic[{topic}] not exist, apply first please!"))
     }
 
-    /// Whether it lies in the message alone: it would be refused whenever it came.
+    /// Returns whether the message itself is invalid, so that a retry cannot succeed.
     pub(super) fn is_for_good(&self) -> bool {
         self.code == code(Fault::Message)
     }
 }
 
-/// A header without what its request needs.
+/// A header field is missing or invalid.
 impl From<FieldError> for Refused {
     fn from(error: FieldError) -> Self {
         Self::new(Fault::Request, error.to_string())
     }
 }
 
-/// A body that is not what its request needs.
+/// The request body is invalid.
 impl From<JsonError> for Refused {
     fn from(error: JsonError) -> Self {
-        Self::new(Fault::Request, format!("the body cannot be read: {error}"))
+        Self::new(Fault::Request, format!("cannot decode the request body: {error}"))
     }
 }
 
-/// A message that is not taken.
+/// The message is invalid.
 impl From<MessageError> for Refused {
     fn from(error: MessageError) -> Self {
         Self::new(Fault::Message, error.to_string())
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_failure_has_its_code() {
+    fn broker_errors_map_to_response_codes() {
         let busy = StoreError::Busy { entries: 1, bytes: 1 };
         let too_large = StoreError::EntryTooLarge { bytes: 2, limit: 1 };
         for (error, code) in [
@@ -140,7 +140,7 @@ mod tests {
             (BrokerError::Storage(busy), ResponseCode::SystemBusy),
             (BrokerError::Storage(too_large), ResponseCode::MessageIllegal),
             (BrokerError::Storage(StoreError::Closed), ResponseCode::ServiceNotAvailable),
-            (BrokerError::Closing("it ends".into()), ResponseCode::ServiceNotAvailable),
+            (BrokerError::Closing("shutting down".into()), ResponseCode::ServiceNotAvailable),
             (BrokerError::Invalid("no".into()), ResponseCode::SystemError),
         ] {
             let refused = Refused::from(error.clone());

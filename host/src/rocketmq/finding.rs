@@ -1,8 +1,9 @@
-//! Messages by their keys, or by the id that their producer gave them (12): what the tools and consoles of RocketMQ ask for
-//! when somebody wants to know what has become of one.
+//! Message query by key or by producer-assigned ID (request 12), as used by RocketMQ's admin tools and
+//! consoles.
 //!
-//! There is no index of keys. Queues are looked through from their ends backwards, for a bounded time: some millions of
-//! messages. At a hundred times the load what is found is a hundredth as old, unless the request says when it was.
+//! There is no key index. Queues are scanned backwards from their ends for a bounded time, which covers a few
+//! million messages. At a hundred times the message rate, a query therefore reaches back a hundredth as far,
+//! unless the request specifies a time range.
 //!
 //! Source: RocketMQ `QueryMessageProcessor`, `MQAdminImpl.queryMessage`.
 
@@ -25,65 +26,66 @@ use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
 use super::offsets::{blocking, signed};
 
-/// How many may be looked for at one time: each holds a thread.
+/// Maximum number of concurrent queries. Each occupies a thread.
 pub(super) const MAX_AT_ONCE: usize = 2;
 
-/// How long a request waits for others.
+/// Maximum time that a query waits for a permit.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long messages are looked for. Clients give up after eighteen seconds.
+/// Maximum scan time of a query. Clients time out after 18 seconds.
 const MAX_LOOKING: Duration = Duration::from_secs(10);
 
-/// The most messages that are found. RocketMQ: `defaultQueryMaxNum`, 32, and `maxMsgsNumBatch`, 64.
+/// Maximum number of messages in a result. RocketMQ: `defaultQueryMaxNum`, 32, and `maxMsgsNumBatch`, 64.
 const MAX_FOUND: usize = 64;
 
-/// The most messages that a query by a producer's id finds. RocketMQ: `defaultQueryMaxNum`.
+/// Maximum number of messages in the result of a query by producer-assigned ID. RocketMQ:
+/// `defaultQueryMaxNum`.
 const MAX_COPIES: usize = 32;
 
-/// The most bytes that are found, after the first message.
+/// Maximum size of a result in bytes, except for its first message.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 
-/// So many messages of a queue are looked at before those that lie before them …
+/// Number of messages that are scanned per queue in each backward step.
 const STRETCH: u64 = 4_096;
 
-/// … and so many bytes before the time is looked at.
+/// Number of bytes that are scanned between two checks of the time limit.
 const STEP_BYTES: usize = 16 * 1024 * 1024;
 
-/// What is looked for.
+/// The criteria of a message query.
 struct Wanted {
     key: String,
-    /// The properties that it is compared with.
+    /// The properties that are compared with the key.
     properties: &'static [&'static str],
     times: Range<i64>,
     most: usize,
 }
 
-/// Where a message lies, and when it was stored.
+/// The location and store time of a matching message.
 struct Hit {
     stored: i64,
     queue: usize,
     offset: u64,
 }
 
-/// What was found, and whether there was time to look at everything.
+/// The matching messages, and whether the scan covered the whole range.
 struct Found {
     messages: Vec<u8>,
     is_all: bool,
 }
 
 impl Wanted {
-    /// When a message was stored, if it is one.
+    /// Returns the store time of a message if it matches the query.
     fn is(&self, stored: &[u8]) -> Option<i64> {
         let message = Message::decode(&mut &*stored).ok()?;
         let has_key = |name: &&str| match properties::get(message.properties, name) {
             Some(keys) if *name == properties::KEYS => keys.split(' ').any(|key| key == self.key),
             value => value == Some(&self.key),
         };
-        let is = self.times.contains(&message.store_timestamp) && self.properties.iter().any(has_key);
-        is.then_some(message.store_timestamp)
+        let matches = self.times.contains(&message.store_timestamp) && self.properties.iter().any(has_key);
+        matches.then_some(message.store_timestamp)
     }
 
-    /// The offsets of a queue between which it may lie.
+    /// Returns the offsets of a queue that correspond to the query's time range.
     fn range_in(&self, queue: &Queue) -> Result<Range<u64>, BrokerError> {
         let stored = |time: i64| {
             queue.find(move |stored| Message::store_timestamp_of(stored).is_some_and(|stored| stored < time))
@@ -94,7 +96,7 @@ impl Wanted {
     }
 }
 
-/// Looks through queues, all at the same pace, the newest messages first. Blocks on the disk.
+/// Scans the queues in lockstep, newest messages first. Blocks on the disk.
 fn look_through(queues: &[Arc<Queue>], wanted: &Wanted) -> Result<Found, BrokerError> {
     let began = Instant::now();
     let is_up = || began.elapsed() >= MAX_LOOKING;
@@ -110,7 +112,7 @@ fn look_through(queues: &[Arc<Queue>], wanted: &Wanted) -> Result<Found, BrokerE
         let mut hits = Vec::new();
         for (number, range) in left.iter_mut().enumerate() {
             let queue = &queues[number];
-            // What was deleted meanwhile is not there to be looked at.
+            // Skip messages that have been deleted in the meantime.
             range.start = range.start.max(queue.begin());
             let from = range.end.saturating_sub(STRETCH).max(range.start);
             let (mut at, mut here) = (from, Vec::new());
@@ -118,7 +120,7 @@ fn look_through(queues: &[Arc<Queue>], wanted: &Wanted) -> Result<Found, BrokerE
                 match look_at(queue, number, at..range.end, wanted, &mut here) {
                     Ok(next) => at = next,
                     Err(error) => {
-                        warn!(offset = at, %error, "messages that cannot be read are passed over");
+                        warn!(offset = at, %error, "skipping messages that cannot be read");
                         is_all = false;
                         break;
                     }
@@ -130,7 +132,7 @@ fn look_through(queues: &[Arc<Queue>], wanted: &Wanted) -> Result<Found, BrokerE
         hits.sort_by_key(|hit| Reverse(hit.stored));
         for Hit { queue, offset, .. } in hits {
             let queue = &queues[queue];
-            // Some before it may have been deleted while it was looked at: then it is another one.
+            // If earlier messages were deleted during the scan, the offset refers to a different message.
             let is_it = |entry: &QueueEntry| entry.offset == offset && wanted.is(&entry.bytes).is_some();
             let Some(entry) = queue.read(offset, 1, 0)?.into_iter().find(is_it) else { continue };
             if messages == wanted.most || (messages > 0 && found.len() + entry.bytes.len() > MAX_BYTES) {
@@ -148,7 +150,7 @@ fn look_through(queues: &[Arc<Queue>], wanted: &Wanted) -> Result<Found, BrokerE
     Ok(Found { messages: found.to_vec(), is_all })
 }
 
-/// Looks at some messages of a queue, without keeping any; gives back up to where.
+/// Scans part of a queue and records the hits without retaining any message. Returns the next offset to scan.
 fn look_at(
     queue: &Queue,
     number: usize,
@@ -170,15 +172,15 @@ fn look_at(
 }
 
 impl Service {
-    /// Waits until one more search may run.
+    /// Waits for a permit to run a query.
     async fn search_permit(&self) -> Result<SemaphorePermit<'_>, Refused> {
         let permit = tokio::time::timeout(PATIENCE, self.finding.acquire()).await.ok().and_then(Result::ok);
         permit.ok_or_else(|| {
-            Refused::new(Fault::TooMany, "others look for messages by their keys; try again later")
+            Refused::new(Fault::TooMany, "too many concurrent message queries; try again later")
         })
     }
 
-    /// The physical offset of the newest message of a topic to which its producer gave this id.
+    /// Returns the physical offset of the topic's newest message with this producer-assigned ID.
     pub(super) async fn find_unique_key(
         &self,
         topic: &QueueTopic,
@@ -198,7 +200,7 @@ fn queues_of(topic: &QueueTopic) -> Vec<Arc<Queue>> {
 }
 
 impl Peer {
-    /// The messages of a topic that have a key, or this id.
+    /// Returns the messages of a topic that have the requested key or producer-assigned ID.
     pub(super) async fn query(&self, frame: &Frame) -> Result<Answer, Refused> {
         let QueryMessage {
             topic,
@@ -213,7 +215,7 @@ impl Peer {
         let refuse = |remark| Err(Refused::new(Fault::Request, remark));
         let topic = self.service.queues.topic(&topic).ok_or_else(|| Refused::no_topic(&topic))?;
         let properties: &[&str] = match index_type.as_deref().unwrap_or_default() {
-            // Clients send `K` by default, and RocketMQ's index has both kinds under it.
+            // Clients send `K` by default, and RocketMQ indexes both keys and unique keys under it.
             "" | "K" => &[properties::KEYS, properties::UNIQUE_KEY],
             "U" => &[properties::UNIQUE_KEY],
             "T" => &[properties::TAGS],
@@ -230,13 +232,13 @@ impl Peer {
         let wanted =
             Wanted { key, properties, times: begin_timestamp..end_timestamp.saturating_add(1), most };
         let permit = self.closed.run_until_cancelled(self.service.search_permit()).await;
-        let _permit = permit.ok_or_else(|| Refused::internal(&"its client is gone"))??;
+        let _permit = permit.ok_or_else(|| Refused::internal(&"the client disconnected"))??;
         let (queues, reservation) = (queues_of(&topic), self.reserve_read().await?);
         let found = blocking(move || look_through(&queues, &wanted)).await?;
         if found.messages.is_empty() {
             let remark = match found.is_all {
                 true => "can not find message, maybe time range not correct",
-                false => "no such message among those that could be read in time; say when it was stored",
+                false => "no matching message among those that could be scanned in time; specify a time range",
             };
             return Err(Refused::new(Fault::NotFound, remark));
         }

@@ -1,7 +1,8 @@
-//! Groups of consumers: their members, and what they subscribe to. Clients say it all again every thirty seconds.
+//! Consumer groups: their members and subscriptions, which clients report in a heartbeat every 30 seconds.
 //!
-//! Most clients send no heartbeat when they reconnect, and their pulls do not carry the subscription. So subscriptions outlive
-//! the connections of a group for a while, and `saved` carries them across a restart.
+//! Most clients send no heartbeat when they reconnect, and their pulls do not carry the subscription.
+//! Subscriptions therefore outlive the connections of their group for a while, and the `saved` module
+//! persists them across a restart.
 
 mod saved;
 
@@ -19,19 +20,19 @@ use super::connection::Peer;
 use super::errors::{Fault, Refused};
 use super::selection::Wanted;
 
-/// The most groups. Each costs some hundred bytes, and its members and subscriptions.
+/// Maximum number of groups. Each uses a few hundred bytes in addition to its members and subscriptions.
 const MAX_GROUPS: usize = 100_000;
 
-/// The most members of one group.
+/// Maximum number of members per group.
 const MAX_MEMBERS: usize = 10_000;
 
-/// The most subscriptions of one group.
+/// Maximum number of subscriptions per group.
 const MAX_SUBSCRIPTIONS: usize = 1_000;
 
-/// The most bytes of client ids and subscriptions, of all groups together.
+/// Maximum bytes of client IDs and subscriptions, across all groups.
 const MAX_BYTES: usize = 128 << 20;
 
-/// What a member or a subscription takes besides its strings, roughly.
+/// Approximate memory overhead of a member or subscription, excluding its strings.
 const OVERHEAD: usize = 256;
 
 /// How long subscriptions outlive the last connection of their group. RocketMQ: `channelExpiredTimeout`.
@@ -40,16 +41,17 @@ const RETENTION: Duration = Duration::from_secs(120);
 /// All groups that have members, or had some recently.
 #[derive(Default)]
 pub(super) struct Groups {
-    /// Held for moments.
+    /// Locked only briefly.
     state: Mutex<State>,
-    /// Held across the disk, before `state`, so that the newest subscriptions are saved last.
+    /// Held during disk writes and locked before `state`, so that the newest subscriptions are saved last.
     saving: Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
     groups: HashMap<String, Group>,
-    /// The sum of [`Group::bytes`]. Too high between the departure of a member and the next [`Groups::expire`].
+    /// The sum of [`Group::bytes`]. It is an overestimate between the departure of a member and the next
+    /// [`Groups::expire`].
     bytes: usize,
     /// The groups whose saved subscriptions are out of date.
     unsaved: HashSet<String>,
@@ -57,31 +59,32 @@ struct State {
 
 #[derive(Default)]
 struct Group {
-    /// By client id.
+    /// Members by client ID.
     members: BTreeMap<String, Arc<Peer>>,
-    /// What one of them said last.
+    /// The consumer data of the latest heartbeat from any member.
     said: Option<ConsumerData>,
-    /// By topic.
+    /// Subscriptions by topic.
     subscriptions: HashMap<String, Subscription>,
-    /// Since when it has had no members.
+    /// The time when the last member left.
     deserted: Option<Instant>,
 }
 
-/// What a group wants of a topic.
+/// A group's subscription to a topic.
 #[derive(Clone)]
 pub(super) struct Subscription {
-    /// When its group was first heard to have it.
+    /// When the group first reported the subscription.
     pub(super) since: Instant,
-    /// As a member sent it, without what is derived from the expression. The newest version is active.
+    /// The subscription as a member sent it, without the fields derived from the expression. The newest
+    /// version is active.
     pub(super) data: Arc<SubscriptionData>,
-    /// Its expression, compiled, or why it cannot be used.
+    /// The compiled expression or filter class, or the reason why it is invalid.
     selection: Result<Wanted, Refused>,
-    /// A newer version that cannot be used, and why: what is in force stays.
+    /// A newer version that was rejected, with the error. The active version is unchanged.
     refused: Option<(i64, Refused)>,
 }
 
 impl Subscription {
-    /// The class that its consumers name, if a class is to judge.
+    /// Returns the filter class that the consumers name, if this is a class filter subscription.
     pub(super) fn class(self) -> Option<ClassName> {
         match self.selection {
             Ok(Wanted::Class(class)) => class,
@@ -94,7 +97,8 @@ impl Subscription {
         Self { since: Instant::now(), selection: Wanted::new(&data), data: Arc::new(data), refused: None }
     }
 
-    /// Takes up a version that is newer, and returns whether it is. One that cannot be used does not displace one that can.
+    /// Applies `data` if its version is newer, and returns whether it is. An invalid version does not replace
+    /// a valid one.
     fn update(&mut self, data: &SubscriptionData) -> bool {
         if data.sub_version <= self.newest() {
             return false;
@@ -107,15 +111,15 @@ impl Subscription {
         true
     }
 
-    /// The newest version that is known, whether or not it can be used.
+    /// Returns the newest known version, whether valid or not.
     fn newest(&self) -> i64 {
         self.refused.as_ref().map_or(self.data.sub_version, |(version, _)| *version)
     }
 
-    /// What a pull that knows this version gets.
+    /// Returns the selector for a pull that carries this subscription version.
     pub(super) fn for_version(self, version: i64) -> Result<Wanted, Refused> {
         let unusable = |refused: Refused| {
-            let remark = format!("the group's expression cannot be used: {}", refused.remark);
+            let remark = format!("the group's expression is invalid: {}", refused.remark);
             Refused::new(Fault::Unusable, remark)
         };
         if version <= self.data.sub_version {
@@ -132,7 +136,8 @@ impl Subscription {
 }
 
 impl Groups {
-    /// A member says that it is there, and what its group subscribes to. The others are told if that is news.
+    /// Records a member's heartbeat with its group's subscriptions. Notifies all members if the membership or
+    /// the set of topics has changed.
     pub(super) fn join(&self, peer: &Arc<Peer>, client: &str, data: &ConsumerData) -> Result<(), Refused> {
         let name = &data.group_name;
         let too_many = |what: &str, most: usize| {
@@ -144,11 +149,11 @@ impl Groups {
             return Err(too_many("groups", MAX_GROUPS));
         }
         if data.subscription_data_set.len() > MAX_SUBSCRIPTIONS {
-            return Err(too_many("subscriptions of the group", MAX_SUBSCRIPTIONS));
+            return Err(too_many("subscriptions in the group", MAX_SUBSCRIPTIONS));
         }
         let is_member = known.is_some_and(|group| group.members.contains_key(client));
         if !is_member && known.is_some_and(|group| group.members.len() >= MAX_MEMBERS) {
-            return Err(too_many("members of the group", MAX_MEMBERS));
+            return Err(too_many("members in the group", MAX_MEMBERS));
         }
         let said = known.and_then(|group| group.said.as_ref());
         let grows = !is_member || said.is_none_or(|said| bytes_of(data) > bytes_of(said));
@@ -158,7 +163,7 @@ impl Groups {
         let group = state.groups.entry(name.clone()).or_default();
         state.bytes = state.bytes.saturating_sub(group.bytes());
         if group.deserted.take().is_some() {
-            // The first member decides, whatever versions its predecessors had.
+            // The first new member's subscriptions apply, whatever versions the previous members had.
             group.subscriptions.clear();
         }
         group.said = Some(data.clone());
@@ -175,8 +180,8 @@ impl Groups {
         Ok(())
     }
 
-    /// A member of a group has said, when it was asked, what it subscribes to. What it has said since of itself may be
-    /// newer: so no topic comes or goes by it.
+    /// Applies the subscriptions that a member returned to a query. This adds and removes no topics, because
+    /// a later heartbeat may be more recent than the response.
     pub(super) fn update(&self, name: &str, data: &[SubscriptionData]) {
         let state = &mut *self.state.lock();
         let Some(group) = state.groups.get_mut(name) else { return };
@@ -187,21 +192,21 @@ impl Groups {
         }
     }
 
-    /// Whether a member knows a newer version of a subscription than its group has told.
+    /// Returns whether `version` is newer than the subscription version that the group has reported.
     pub(super) fn is_behind(&self, name: &str, topic: &str, version: i64) -> bool {
         let state = self.state.lock();
         let known = state.groups.get(name).and_then(|group| group.subscriptions.get(topic));
         known.is_some_and(|known| known.newest() < version)
     }
 
-    /// The client of a connection that is a member of a group.
+    /// Returns the client ID under which a connection is a member of a group.
     pub(super) fn client(&self, name: &str, connection: u64) -> Option<String> {
         let state = self.state.lock();
         let mut members = state.groups.get(name)?.members.iter();
         members.find(|(_, peer)| peer.id == connection).map(|(client, _)| client.clone())
     }
 
-    /// A member leaves one group. The subscriptions go with the last member.
+    /// Removes a member from one group. The subscriptions are dropped with the last member.
     pub(super) fn leave_group(&self, client: &str, name: &str) {
         let mut state = self.state.lock();
         if let Some(group) = state.groups.get_mut(name)
@@ -217,7 +222,7 @@ impl Groups {
         self.state.lock().remove_if_empty(name);
     }
 
-    /// A connection is closed: its clients leave all their groups.
+    /// Removes the clients of a closed connection from all their groups.
     pub(super) fn leave(&self, connection: u64) {
         for (name, group) in &mut self.state.lock().groups {
             let before = group.members.len();
@@ -238,18 +243,18 @@ impl Groups {
         state.bytes = state.groups.values().map(Group::bytes).sum();
     }
 
-    /// The names of all groups.
+    /// Returns the names of all groups.
     pub(super) fn names(&self) -> Vec<String> {
         self.state.lock().groups.keys().cloned().collect()
     }
 
-    /// The clients of a group; empty if there is no such group.
+    /// Returns the client IDs of a group's members; empty if the group does not exist.
     pub(super) fn members(&self, name: &str) -> Vec<String> {
         let state = self.state.lock();
         state.groups.get(name).map_or_else(Vec::new, |group| group.members.keys().cloned().collect())
     }
 
-    /// The groups with members that subscribe to a topic. Looks at all of them.
+    /// Returns the groups that have members and subscribe to a topic. Scans all groups.
     pub(super) fn subscribed_to(&self, topic: &str) -> Vec<String> {
         let state = self.state.lock();
         let online = state.groups.iter().filter(|(_, group)| !group.members.is_empty());
@@ -257,14 +262,14 @@ impl Groups {
         subscribed.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The members of a group, by client id, and what one of them said last; `None` if there is none.
+    /// Returns a group's members by client ID and its latest consumer data, or `None` if it has no members.
     pub(super) fn connections(&self, name: &str) -> Option<(BTreeMap<String, Arc<Peer>>, ConsumerData)> {
         let state = self.state.lock();
         let group = state.groups.get(name).filter(|group| !group.members.is_empty())?;
         Some((group.members.clone(), group.said.clone()?))
     }
 
-    /// What a group wants of a topic.
+    /// Returns a group's subscription to a topic.
     pub(super) fn subscription(&self, name: &str, topic: &str) -> Result<Subscription, Refused> {
         let refuse = |remark: &str| Err(Refused::new(Fault::Unsubscribed, remark));
         let state = self.state.lock();
@@ -299,7 +304,7 @@ fn subscription_bytes(data: &SubscriptionData) -> usize {
 }
 
 impl Group {
-    /// Adds and drops subscriptions to match the topics of `data`. Whether topics came or went.
+    /// Adds and drops subscriptions to match the topics in `data`. Returns whether the set of topics changed.
     fn set_topics(&mut self, data: &[SubscriptionData]) -> bool {
         let before = self.subscriptions.len();
         self.subscriptions.retain(|topic, _| data.iter().any(|data| data.topic == *topic));
@@ -313,7 +318,7 @@ impl Group {
         changed
     }
 
-    /// Takes up newer versions of known subscriptions. Whether there were any.
+    /// Applies newer versions of existing subscriptions. Returns whether there were any.
     fn update(&mut self, data: &[SubscriptionData]) -> bool {
         let mut changed = false;
         for data in data {
@@ -322,7 +327,7 @@ impl Group {
         changed
     }
 
-    /// An estimate of its memory.
+    /// Estimates the group's memory use.
     fn bytes(&self) -> usize {
         let members: usize = self.members.keys().map(|client| OVERHEAD + client.len()).sum();
         let active: usize = self.subscriptions.values().map(|known| subscription_bytes(&known.data)).sum();

@@ -1,6 +1,6 @@
-//! Lists of topics and groups, for the dashboard, the exporter and `mqadmin`.
+//! Topic and group listings for the RocketMQ dashboard, the exporter and `mqadmin`.
 //!
-//! Lists are returned whole. Clients that ask for a page accept that when the response has no total.
+//! Lists are returned whole. Clients that request a page accept this when the response has no total.
 //!
 //! Source: RocketMQ `AdminBrokerProcessor`, `RouteInfoManager`.
 
@@ -18,14 +18,15 @@ use super::later::{self, MAX_RECONSUME_TIMES, now};
 use super::route::{DEFAULT_TOPIC, READ_WRITE};
 
 impl Peer {
-    /// How many queues a topic has, as tools of 5.x ask before anything else (351).
+    /// Returns a topic's configuration, including its number of queues (request 351). 5.x tools request it
+    /// first.
     pub(super) fn topic_config(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Topic { topic } = Topic::read(&frame.fields)?;
         let queues = self.service.queues.topic(&topic).ok_or_else(|| Refused::no_topic(&topic))?.len();
         Ok(Answer::json(&topic_config(&topic, queues)))
     }
 
-    /// The configuration of all topics (21).
+    /// Returns the configuration of all topics (request 21).
     pub(super) fn all_topic_configs(&self) -> Answer {
         let queues = &self.service.queues;
         let configs = queues.names().into_iter().filter_map(|name| {
@@ -35,7 +36,7 @@ impl Peer {
         table("topicConfigTable", configs)
     }
 
-    /// The topics of a cluster (224): all of them if it is this one.
+    /// Returns the topics of a cluster (request 224): all topics for this cluster, and none for any other.
     pub(super) fn topics_of_cluster(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Cluster { cluster } = Cluster::read(&frame.fields)?;
         Ok(if cluster == self.service.cluster {
@@ -45,26 +46,27 @@ impl Peer {
         })
     }
 
-    /// The topics that the broker uses itself (304, 305).
+    /// Returns the broker's system topics (requests 304 and 305).
     pub(super) fn system_topics(&self) -> Answer {
         Answer::json(&json!({ "topicList": [DEFAULT_TOPIC, later::TOPIC] }))
     }
 
-    /// The configuration of all groups that have subscriptions or offsets (201).
+    /// Returns the configuration of all groups that have subscriptions or offsets (request 201).
     pub(super) fn all_group_configs(&self) -> Answer {
         let mut groups: BTreeSet<String> = self.service.groups.names().into_iter().collect();
         groups.extend(self.service.queues.groups().iter().map(ToString::to_string));
         table("subscriptionGroupTable", groups.into_iter().map(|group| (group.clone(), group_config(&group))))
     }
 
-    /// The configuration of a group (352). Groups are created on first use, so every valid name has one.
+    /// Returns the configuration of a group (request 352). Groups are created on first use, so every valid
+    /// name has one.
     pub(super) fn group_config(frame: &Frame) -> Result<Answer, Refused> {
         let NamedGroup { group } = NamedGroup::read(&frame.fields)?;
         check_group_name(&group)?;
         Ok(Answer::json(&group_config(&group)))
     }
 
-    /// The topics in which a group has offsets (343).
+    /// Returns the topics in which a group has offsets (request 343).
     pub(super) fn topics_of_group(&self, frame: &Frame) -> Result<Answer, Refused> {
         let NamedGroup { group } = NamedGroup::read(&frame.fields)?;
         let (topics, address) =
@@ -72,7 +74,7 @@ impl Peer {
         Ok(Answer::json(&json!({ "topicList": topics, "brokerAddr": address })))
     }
 
-    /// A group's subscription to a topic (345); `null` if it has none.
+    /// Returns a group's subscription to a topic, or `null` if it has none (request 345).
     pub(super) fn subscription_of_group(&self, frame: &Frame) -> Result<Answer, Refused> {
         let (NamedGroup { group }, Topic { topic }) =
             (NamedGroup::read(&frame.fields)?, Topic::read(&frame.fields)?);
@@ -88,7 +90,7 @@ fn topic_config(topic: &str, queues: usize) -> Value {
     })
 }
 
-/// The settings that apply to every group.
+/// Returns the settings that apply to every group.
 fn group_config(group: &str) -> Value {
     json!({
         "groupName": group, "consumeEnable": true, "consumeFromMinEnable": true, "consumeBroadcastEnable": true,
@@ -97,12 +99,13 @@ fn group_config(group: &str) -> Value {
     })
 }
 
-/// A body with one table. It is written row by row, because a tree of all rows would take ten times the memory.
+/// Builds a body with one table. It is written row by row, because a JSON tree of all rows would use ten
+/// times the memory.
 fn table(name: &str, rows: impl Iterator<Item = (String, Value)>) -> Answer {
     let mut body = format!(r#"{{"dataVersion":{{"counter":0,"timestamp":{}}},"{name}":{{"#, now());
     for (nth, (key, row)) in rows.enumerate() {
         let comma = if nth == 0 { "" } else { "," };
-        write!(body, "{comma}{}:{row}", Value::from(key)).expect("a String takes everything");
+        write!(body, "{comma}{}:{row}", Value::from(key)).expect("writing to a String cannot fail");
     }
     body.push_str("}}");
     Answer::body(body.into_bytes())

@@ -1,4 +1,4 @@
-//! Messages of a queue before a group's filter.
+//! Evaluation of a queue's messages with a group's filter.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::Service;
 use super::errors::Refused;
 
 impl Service {
-    /// Has a group's filter judge messages, on a judging thread. Gives them back with the fate of each, or why the
-    /// filter cannot be asked now.
+    /// Evaluates messages on a filter worker thread. Returns them with their dispositions, or the reason why
+    /// the filter cannot be called now.
     pub(super) async fn judged(
         &self,
         ask: Ask,

@@ -1,10 +1,16 @@
-//! Messages that come later: sent with a level of delay, given back by a consumer, or put off by a group's filter.
+//! Delayed messages: those sent with a delay level, sent back by a consumer, or rescheduled by a group's
+//! filter.
 //!
-//! Each level has a queue of one topic for itself, in which messages lie as they will come out, in the order of their
-//! time. What has come out is written down as a group's offset: what is lost of that with the process comes out
-//! twice. What a filter put off, or broke on, is judged again when it comes out; it then goes to the group's retry
-//! topic, which no class filters. What comes back too often is a dead letter. Coming out is in `coming`; messages with a time
-//! of their own, which is none of the levels, are in `timed`.
+//! Each delay level has its own queue in the delay topic. Messages are stored there in their final form,
+//! ordered by due time. Progress is recorded as a consumer group offset, so messages are delivered twice if a
+//! crash loses the latest offset.
+//!
+//! A message that a filter rescheduled or failed on is evaluated again when it is due. If accepted, it goes
+//! to the group's retry topic, to which no class filter applies. A message that is retried too often is
+//! dead-lettered.
+//!
+//! `scheduler` releases due messages. `timer` handles messages with an arbitrary delivery time instead of a
+//! level.
 
 mod coming;
 pub(super) mod timed;
@@ -31,26 +37,26 @@ use super::errors::Refused;
 use super::offsets::signed;
 use super::traffic::Event;
 
-/// The topic of what waits, a queue a level. RocketMQ's own name for it: `TopicValidator.RMQ_SYS_SCHEDULE_TOPIC`.
+/// The delay topic, with one queue per level. RocketMQ: `TopicValidator.RMQ_SYS_SCHEDULE_TOPIC`.
 pub(super) const TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
-/// The group whose offsets say what has come out.
+/// The group whose offsets record which delayed messages have been released.
 pub(super) const GROUP: &str = "SCHEDULE";
 
-/// What stands in front of a group's name in that of the topic for messages that do not come again.
+/// Prefix of a consumer group's dead-letter topic.
 pub(super) const DEAD: &str = "%DLQ%";
 
-/// How often a message comes again that a consumer gives back, unless it says so itself. RocketMQ: `retryMaxTimes`.
+/// Default maximum number of redeliveries of a message that a consumer sends back. RocketMQ: `retryMaxTimes`.
 pub(super) const MAX_RECONSUME_TIMES: i32 = 16;
 
-/// A message that a consumer gives back for the first time waits for this level. RocketMQ: `3 + reconsumeTimes`.
+/// Delay level of a message that a consumer sends back for the first time. RocketMQ: `3 + reconsumeTimes`.
 const FIRST_LEVEL: usize = 3;
 
-/// The levels, and what looks after them.
+/// The delay levels and the tasks that release their messages.
 pub(super) struct Later {
-    /// At least one.
+    /// The delay of each level; never empty.
     levels: Vec<Duration>,
-    /// Of how many levels somebody waits for the messages.
+    /// Number of levels whose scheduler task has been started.
     attended: Mutex<usize>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -62,7 +68,7 @@ impl Later {
         Self { levels, attended: Mutex::new(0), tasks: TaskTracker::new(), stop: CancellationToken::new() }
     }
 
-    /// Takes up what waited when weir stopped.
+    /// Resumes releasing the messages that were pending at shutdown.
     pub(super) fn go_on(&self, service: &Arc<Service>) {
         if let Some(topic) = service.queues.topic(TOPIC) {
             self.attend(service, &topic);
@@ -72,7 +78,7 @@ impl Later {
     fn attend(&self, service: &Arc<Service>, topic: &QueueTopic) {
         let mut attended = self.attended.lock();
         while let Some(queue) = topic.queue(*attended) {
-            // One that is configured no more ends with the longest.
+            // A level that is no longer configured is drained with the last configured delay.
             let last = self.levels.last().copied().unwrap_or_default();
             let delay = self.levels.get(*attended).copied().unwrap_or(last);
             self.tasks.spawn(coming::come_out(Arc::clone(service), Arc::clone(queue), delay));
@@ -91,25 +97,25 @@ impl Later {
     }
 }
 
-/// A group on a topic, whose filter is asked.
+/// A consumer group's subscription to a topic.
 #[derive(Clone, Copy)]
 pub(super) struct Subscriber<'a> {
     pub(super) group: &'a str,
     pub(super) topic: &'a str,
-    /// The class that its consumers name, if that is known.
+    /// The filter class that the consumers name, if known.
     pub(super) class: Option<&'a ClassName>,
 }
 
 impl Service {
-    /// The queue in which messages of a level, from 1 on, wait: its topic, and its number there.
-    pub(super) async fn level(self: &Arc<Self>, level: usize) -> Result<(Arc<QueueTopic>, usize), Refused> {
+    /// Returns the delay topic and the queue number for a level (from 1).
+    pub(super) async fn level(self: &Arc<Self>, delay_level: usize) -> Result<(Arc<QueueTopic>, usize), Refused> {
         let levels = self.later.levels.len();
         let topic = self.queues.create(TOPIC, u32::try_from(levels).unwrap_or(u32::MAX)).await?;
         self.later.attend(self, &topic);
-        Ok((topic, level.clamp(1, levels) - 1))
+        Ok((topic, delay_level.clamp(1, levels) - 1))
     }
 
-    /// A group's filter wants to be asked again about a message.
+    /// Prepares a message for another evaluation after `delay`, as the group's filter requested.
     pub(super) fn put_off(
         &self,
         of: Subscriber<'_>,
@@ -120,14 +126,15 @@ impl Service {
         self.again(of, &message, message.properties, marks::level_of(&self.later.levels, delay))
     }
 
-    /// A message came out, and nothing could judge it: it comes out again, with growing pauses.
+    /// Prepares a due message that could not be evaluated for another attempt, with backoff.
     fn postpone(&self, of: Subscriber<'_>, stored: &[u8]) -> Result<Aside, Refused> {
         let message = Message::decode(&mut &*stored)?;
         let (properties, level) = marks::in_vain(message.properties, &self.later.levels);
         self.again(of, &message, &properties, level)
     }
 
-    /// A group's filter broke on a message: it is asked again, with growing pauses, and then no more.
+    /// Handles a filter failure: prepares the message for a retry with backoff, or for the dead-letter queue
+    /// after the last attempt.
     pub(super) fn withhold(
         &self,
         of: Subscriber<'_>,
@@ -138,17 +145,17 @@ impl Service {
         let message = Message::decode(&mut &*stored)?;
         let broke = marks::times_broken(message.properties).saturating_add(1);
         if self.tries > 0 && broke >= self.tries {
-            warn!(topic, group, %failure, "a filter breaks on a message again and again; it is a dead letter");
+            warn!(topic, group, %failure, "the filter failed repeatedly on a message; dead-lettering it");
             let properties = marks::buried(message.properties, failure);
             return Aside::new(Place::Dead, group, &message, &properties, message.reconsume_times);
         }
         self.again(of, &message, &marks::broken(message.properties, broke), broke as usize)
     }
 
-    /// A message cannot be evaluated or delivered because of its body: it is a dead letter.
+    /// Prepares the dead letter for a message that cannot be evaluated or delivered because of its body.
     pub(super) fn dead_letter(of: Subscriber<'_>, stored: &[u8], reason: &str) -> Result<Aside, Refused> {
         let message = Message::decode(&mut &*stored)?;
-        warn!(topic = of.topic, group = of.group, reason, "a message is moved to the dead letters");
+        warn!(topic = of.topic, group = of.group, reason, "dead-lettering a message");
         let properties = marks::buried(message.properties, &reason);
         Aside::new(Place::Dead, of.group, &message, &properties, message.reconsume_times)
     }
@@ -164,7 +171,7 @@ impl Service {
         let properties = marks::judged_in(properties, topic, message.physical_offset);
         let mut properties = marks::named(&properties, class.map(ClassName::as_str));
         if self.queues.topic(&format!("{RETRY}{group}")).is_none() {
-            // Each member gets all messages, and none again.
+            // A broadcasting group has no retry topic, so the message cannot be redelivered.
             let properties = marks::unmarked(&properties);
             return Aside::new(Place::Dead, group, message, &properties, message.reconsume_times);
         }
@@ -174,7 +181,7 @@ impl Service {
         Aside::new(Place::Level(level), group, message, &properties, message.reconsume_times)
     }
 
-    /// Stores messages of a group elsewhere, all at one time.
+    /// Stores a group's messages in their delay or dead-letter queues, concurrently.
     pub(super) async fn set_aside(
         self: &Arc<Self>,
         group: &str,
@@ -201,24 +208,24 @@ impl Service {
     }
 }
 
-/// A message of a group as it is to be stored elsewhere.
+/// An encoded message of a group, with the delay or dead-letter queue to store it in.
 pub(super) struct Aside {
     place: Place,
     message: Bytes,
 }
 
-/// Where a message goes that stays in its queue no longer.
+/// The destination of a message that leaves its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
-    /// It comes again after a delay of this level, from 1 on.
+    /// The delay queue of this level (from 1).
     Level(usize),
-    /// To its group's dead letters.
+    /// The group's dead-letter queue.
     Dead,
 }
 
 impl Aside {
-    /// One that has no room for what is written on it must not hold up those behind it: it is a dead letter as it was
-    /// sent.
+    /// Encodes a message for its destination. A message that is too large with the added properties must not
+    /// block later ones, so it is dead-lettered with its original properties.
     fn new(
         place: Place,
         group: &str,
@@ -234,7 +241,7 @@ impl Aside {
         match stored {
             Err(refused) if refused.is_for_good() => {
                 let (topic, reason) = (message.topic, refused.remark);
-                error!(topic, group, reason, "a message cannot come again; it is a dead letter");
+                error!(topic, group, reason, "cannot schedule a message for redelivery; dead-lettering it");
                 let properties = marks::unmarked(message.properties);
                 let message = anew(message, &dead, &properties, message.reconsume_times)?;
                 Ok(Self { place: Place::Dead, message })
@@ -245,7 +252,7 @@ impl Aside {
 }
 
 impl Peer {
-    /// A consumer gives a message back: it comes again later, or is a dead letter.
+    /// Handles a message that a consumer sends back: schedules its redelivery or dead-letters it.
     pub(super) async fn send_back(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = SendBack::read(&frame.fields)?;
         check_group_name(&header.group)?;
@@ -278,14 +285,14 @@ impl Peer {
         let aside = Aside::new(place, &header.group, &message, &properties, times)?;
         service.set_aside(&header.group, vec![aside]).await?;
         let topic = properties::get(&properties, properties::RETRY_TOPIC).unwrap_or(message.topic);
-        // The property is the producer's if it set one, and may be long.
+        // A producer may have set this property, so it may be long.
         let key = format!("{topic:.127}@{}", header.group);
         service.traffic.count(Event::SendBack, key, 1, entry.bytes.len());
         Ok(Answer::done())
     }
 }
 
-/// A message as it is stored in queue 0 of another topic.
+/// Encodes a copy of a message for queue 0 of another topic.
 fn anew(
     message: &Message<'_>,
     topic: &str,
@@ -297,16 +304,16 @@ fn anew(
     encoded(&message)
 }
 
-/// A message as it is stored.
+/// Encodes a message in the storage format.
 pub(super) fn encoded(message: &Message<'_>) -> Result<Bytes, Refused> {
     let mut out = BytesMut::with_capacity(message.encoded_len());
     message.encode(&mut out)?;
     Ok(out.freeze())
 }
 
-/// In milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn now() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH);
-    // A clock before 1970 is no clock.
+    // A clock before 1970 is treated as 0.
     signed(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
 }

@@ -1,4 +1,5 @@
-//! Queues that one consumer of a group has for itself: orderly consumers ask for them every twenty seconds.
+//! Queue locks, which give one consumer of a group exclusive use of a queue. Orderly consumers renew them
+//! every 20 seconds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,20 +16,20 @@ use super::clients::MAX_CLIENT_ID;
 use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
 
-/// How long a queue stays locked without being asked for again. RocketMQ: `REBALANCE_LOCK_MAX_LIVE_TIME`.
+/// Lifetime of a lock that is not renewed. RocketMQ: `REBALANCE_LOCK_MAX_LIVE_TIME`.
 const LEASE: Duration = Duration::from_secs(60);
 
-/// The most queues that are locked; one more is not.
+/// Maximum number of locks. Further queues are not locked.
 const MAX_LOCKS: usize = 1_000_000;
 
-/// By group and queue: who has it, and until when.
+/// The owner and expiry time of each lock, by group and queue.
 #[derive(Default)]
 pub(super) struct Locks(Mutex<HashMap<GroupQueue, (Arc<str>, Instant)>>);
 
 type GroupQueue = (Arc<str>, MessageQueue);
 
 impl Locks {
-    /// The queues of those asked for that the client has now.
+    /// Acquires or renews the requested locks, and returns the queues that the client now holds.
     fn lock(&self, request: LockRequest, now: Instant) -> Vec<MessageQueue> {
         let mut locks = self.0.lock();
         if locks.len() >= MAX_LOCKS {
@@ -64,27 +65,27 @@ impl Locks {
     }
 }
 
-/// Reads a request. Its names are kept with each lock, so their lengths are limited.
+/// Parses a lock request. Its names are stored with each lock, so their lengths are limited.
 fn checked(frame: &Frame) -> Result<LockRequest, Refused> {
     let request: LockRequest = from_body(&frame.body)?;
     check_group_name(&request.consumer_group)?;
     request.mq_set.iter().try_for_each(|queue| check_topic_name(&queue.topic))?;
     let has_long_broker = request.mq_set.iter().any(|queue| queue.broker_name.len() > MAX_GROUP_NAME);
     if has_long_broker || request.client_id.len() > MAX_CLIENT_ID {
-        let remark = format!("clientId may have {MAX_CLIENT_ID} bytes, and brokerName {MAX_GROUP_NAME}");
+        let remark = format!("clientId may have at most {MAX_CLIENT_ID} bytes, and brokerName at most {MAX_GROUP_NAME}");
         return Err(Refused::new(Fault::Request, remark));
     }
     Ok(request)
 }
 
 impl Peer {
-    /// A consumer wants queues for itself.
+    /// Locks queues for a consumer.
     pub(super) fn lock(&self, frame: &Frame) -> Result<Answer, Refused> {
         let locked = self.service.locks.lock(checked(frame)?, Instant::now());
         Ok(Answer::body(to_body(&LockResponse { locked })))
     }
 
-    /// A consumer gives queues back.
+    /// Releases a consumer's queue locks.
     pub(super) fn unlock(&self, frame: &Frame) -> Result<Answer, Refused> {
         self.service.locks.unlock(checked(frame)?);
         Ok(Answer::done())
@@ -109,15 +110,15 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_one_consumers_until_its_lease_ends() {
+    fn lock_is_exclusive_until_lease_expires() {
         let (locks, start) = (Locks::default(), Instant::now());
         assert_eq!(ids(&locks.lock(request("a", &[0, 1]), start)), [0, 1]);
         assert_eq!(ids(&locks.lock(request("b", &[1, 2]), start)), [2]);
         assert_eq!(ids(&locks.lock(request("a", &[0]), start + LEASE / 2)), [0], "renewed");
         let later = start + LEASE;
-        assert_eq!(ids(&locks.lock(request("b", &[0, 1]), later)), [1], "the other lease has ended");
+        assert_eq!(ids(&locks.lock(request("b", &[0, 1]), later)), [1], "the lease that was not renewed has expired");
         locks.unlock(request("b", &[0]));
-        assert_eq!(ids(&locks.lock(request("b", &[0]), later)), Vec::<i32>::new(), "not theirs to unlock");
+        assert_eq!(ids(&locks.lock(request("b", &[0]), later)), Vec::<i32>::new(), "only the owner can unlock a queue");
         locks.unlock(request("a", &[0]));
         assert_eq!(ids(&locks.lock(request("b", &[0]), later)), [0]);
     }

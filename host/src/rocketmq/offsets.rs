@@ -1,7 +1,8 @@
-//! Offsets: those that groups have reached, and the ends of queues.
+//! Offset requests: the committed offsets of groups, and the minimum and maximum offsets of queues.
 //!
-//! Of a topic or queue that is not there, offset 0 is told, as RocketMQ does: clients ask before anything is
-//! sent. A group that is new to a queue of which messages were deleted is told so, and begins where it is configured to.
+//! As in RocketMQ, an unknown topic or queue reports offset 0, because clients query it before anything is
+//! sent. A group that is new to a queue from which messages were deleted gets "not found", and starts at its
+//! configured position.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ impl Peer {
         self.service.queues.topic(topic)?.queue(number).cloned()
     }
 
-    /// The offset that a group has reached. One that has none yet begins with the first message, as long as that is there.
+    /// Returns a group's committed offset. A group without one starts at the first message, unless that has
+    /// been deleted.
     pub(super) fn consumer_offset(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = QueryConsumerOffset::read(&frame.fields)?;
         let queue = self.queue(&header.topic, header.queue_id);
@@ -40,7 +42,7 @@ impl Peer {
         }
     }
 
-    /// A group has reached an offset.
+    /// Commits a group's offset.
     pub(super) fn commit(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = UpdateConsumerOffset::read(&frame.fields)?;
         let refuse = |remark| Err(Refused::new(Fault::Request, remark));
@@ -67,13 +69,15 @@ impl Peer {
         };
         if (topic, group) == (later::TOPIC, later::GROUP) {
             let remark =
-                format!("the offsets of {group} in {topic} record which delayed messages were delivered");
+                format!("cannot change the offsets of {group} in {topic}: they record which delayed messages \
+                     were delivered");
             return Err(Refused::new(Fault::Forbidden, remark));
         }
         Ok(self.service.queues.commit(group, queue, offset)?)
     }
 
-    /// Runs `work`, which reads stored messages one at a time and keeps none, within the memory budget.
+    /// Runs `work` on a blocking thread within the memory budget. It must read one stored message at a time
+    /// and retain none.
     pub(super) async fn read_store<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, weir_broker::BrokerError> + Send + 'static,
@@ -82,19 +86,20 @@ impl Peer {
         blocking(work).await
     }
 
-    /// The offset that the next message of a queue will have.
+    /// Returns the offset that the next message of a queue will get.
     pub(super) fn max_offset(&self, frame: &Frame) -> Result<Answer, Refused> {
         let QueueHeader { topic, queue_id } = QueueHeader::read(&frame.fields)?;
         Ok(offset(self.queue(&topic, queue_id).map_or(0, |queue| queue.end())))
     }
 
-    /// The offset of a queue's first message.
+    /// Returns the offset of a queue's first message.
     pub(super) fn min_offset(&self, frame: &Frame) -> Result<Answer, Refused> {
         let QueueHeader { topic, queue_id } = QueueHeader::read(&frame.fields)?;
         Ok(offset(self.queue(&topic, queue_id).map_or(0, |queue| queue.begin())))
     }
 
-    /// The offset of the first message that was stored at a time or later, or of the last one stored at that time or earlier.
+    /// Returns the offset of the first message stored at or after a time, or of the last one stored at or
+    /// before it.
     pub(super) async fn offset_at(&self, frame: &Frame) -> Result<Answer, Refused> {
         let SearchOffset { topic, queue_id, timestamp, boundary_type } = SearchOffset::read(&frame.fields)?;
         let is_upper = match boundary_type.map(|kind| kind.to_ascii_uppercase()).as_deref() {
@@ -116,7 +121,7 @@ impl Peer {
         Ok(offset(self.read_store(search).await?))
     }
 
-    /// When a queue's first message was stored; −1 if it has none.
+    /// Returns the store time of a queue's first message, or −1 if the queue is empty.
     pub(super) async fn earliest_time(&self, frame: &Frame) -> Result<Answer, Refused> {
         let QueueHeader { topic, queue_id } = QueueHeader::read(&frame.fields)?;
         let mut timestamp = -1;
@@ -130,8 +135,8 @@ impl Peer {
 }
 
 impl Peer {
-    /// The message that a client names by its place in the store: its queue's [`locator`](Queue::locator). Its memory is
-    /// reserved.
+    /// Reads the message at a physical offset, which is its queue's [`locator`](Queue::locator). Returns it
+    /// with its memory reservation.
     pub(super) async fn located(&self, locator: i64) -> Result<(QueueEntry, Reservation), Refused> {
         let missing = || Refused::new(Fault::Request, format!("look message by offset failed, {locator}"));
         let (topic, number, offset) = self.service.queues.locate(locator).ok_or_else(missing)?;
@@ -143,7 +148,7 @@ impl Peer {
         Ok((entry, reservation))
     }
 
-    /// A message, by its place in the store, which its id holds.
+    /// Returns a message by the physical offset in its ID.
     pub(super) async fn view(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Offset { offset: locator } = Offset::read(&frame.fields)?;
         let (entry, reservation) = self.located(locator).await?;
@@ -157,12 +162,12 @@ fn offset(offset: u64) -> Answer {
     Answer::header(&Offset { offset: signed(offset) })
 }
 
-/// Offsets count messages: none is beyond the half of 64 bits.
+/// Converts an offset to `i64`. Offsets count messages, so they never reach 2^63.
 pub(super) fn signed(offset: u64) -> i64 {
     i64::try_from(offset).unwrap_or(i64::MAX)
 }
 
-/// Runs something that blocks on the disk.
+/// Runs disk I/O on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, weir_broker::BrokerError> + Send + 'static,
 ) -> Result<T, Refused> {

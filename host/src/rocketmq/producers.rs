@@ -23,7 +23,7 @@ struct Client {
     id: String,
     peer: Arc<Peer>,
     groups: BTreeSet<String>,
-    /// The time of its last heartbeat, in milliseconds since 1970.
+    /// The time of the last heartbeat, in milliseconds since the Unix epoch.
     heard: i64,
 }
 
@@ -46,7 +46,7 @@ impl Producers {
 }
 
 impl Peer {
-    /// This connection as admin tools display it.
+    /// Describes this connection in the format of the admin tools.
     pub(super) fn describe(&self, client: &str) -> Value {
         json!({
             "clientId": client, "clientAddr": self.remote.to_string(), "language": self.language.lock().name(),
@@ -54,7 +54,7 @@ impl Peer {
         })
     }
 
-    /// The connections of a producer group (204).
+    /// Returns the connections of a producer group (request 204).
     pub(super) fn producer_connections(&self, frame: &Frame) -> Result<Answer, Refused> {
         let ProducerGroup { producer_group: group } = ProducerGroup::read(&frame.fields)?;
         let clients = self.service.producers.0.lock();
@@ -66,7 +66,7 @@ impl Peer {
         Ok(Answer::json(&json!({ "connectionSet": connections })))
     }
 
-    /// The connections of all producer groups (328).
+    /// Returns the connections of all producer groups (request 328).
     pub(super) fn all_producers(&self) -> Answer {
         let clients = self.service.producers.0.lock();
         let mut groups = BTreeMap::<&str, Vec<Value>>::new();

@@ -1,7 +1,8 @@
-//! What the stock admin tools ask: how far groups have come, who is in them, and to have them go on from elsewhere.
+//! Consumer administration requests from the stock admin tools: consumption progress, group membership and
+//! offset resets.
 //!
-//! Source: RocketMQ `AdminBrokerProcessor`, `Broker2Client.resetOffset`. Its tables have queues as keys, which is no JSON, and
-//! what its tools read.
+//! Source: RocketMQ `AdminBrokerProcessor`, `Broker2Client.resetOffset`. RocketMQ's tables use queue objects
+//! as keys. That is not valid JSON, but it is what the tools parse.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -18,7 +19,7 @@ use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
 use super::offsets::signed;
 
-/// Rows of a table whose keys are queues.
+/// Builder for a table whose keys are queues.
 struct Rows {
     broker: String,
     text: String,
@@ -28,16 +29,16 @@ impl Rows {
     fn put(&mut self, topic: &str, queue: usize, row: &Value) {
         let key = json!({ "brokerName": self.broker, "queueId": queue, "topic": topic });
         let comma = if self.text.is_empty() { "" } else { "," };
-        write!(self.text, "{comma}{key}:{row}").expect("a String takes everything");
+        write!(self.text, "{comma}{key}:{row}").expect("writing to a String cannot fail");
     }
 
-    /// The table in a body, behind other fields.
+    /// Returns the response body: the fields in `prefix`, followed by the table.
     fn body(self, before: &str) -> Vec<u8> {
         format!("{{{before}\"offsetTable\":{{{}}}}}", self.text).into_bytes()
     }
 }
 
-/// When the message in front of an offset was stored; 0 if that is gone. Blocks on the disk.
+/// Returns the store time of the message before an offset, or 0 if it has been deleted. Blocks on the disk.
 fn stored_before(queue: &Queue, offset: u64) -> Result<i64, weir_broker::BrokerError> {
     let Some(last) = offset.checked_sub(1).filter(|last| *last >= queue.begin()) else { return Ok(0) };
     let read = queue.read(last, 1, 0)?;
@@ -54,7 +55,7 @@ impl Peer {
         Rows { broker: self.service.config.broker_name.clone(), text: String::new() }
     }
 
-    /// The ends of a topic's queues (202).
+    /// Returns the minimum and maximum offsets of a topic's queues (request 202).
     pub(super) async fn topic_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Topic { topic } = Topic::read(&frame.fields)?;
         let queues = queues_of(&self.service.queues, &topic);
@@ -74,7 +75,8 @@ impl Peer {
         self.read_store(fill).await.map(Answer::body)
     }
 
-    /// How far a group has come (208). Without a topic, all are looked through that there are.
+    /// Returns a group's consumption progress (request 208). Without a topic, covers all topics in which the
+    /// group has offsets.
     pub(super) async fn consume_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
         let GetConsumeStats { consumer_group: group, topic, topic_list } =
             GetConsumeStats::read(&frame.fields)?;
@@ -87,7 +89,8 @@ impl Peer {
         let rate = topics.iter().fold(0.0, |rate, topic| rate + self.service.traffic.get_rate(topic, &group));
         let fill = move || {
             for topic in topics {
-                // Of a queue that it has not come to it has all before it, if it has come to another.
+                // The group has an offset in this topic, so a queue without one counts as entirely
+                // unconsumed.
                 for (number, queue) in queues_of(&all, &topic) {
                     let reached = all.offset(&group, &queue).unwrap_or(0).max(queue.begin());
                     let row = json!({
@@ -102,7 +105,7 @@ impl Peer {
         self.read_store(fill).await.map(Answer::body)
     }
 
-    /// The groups that have come to any offset of a topic, or subscribe to it (300).
+    /// Returns the groups that have an offset in a topic or subscribe to it (request 300).
     pub(super) fn groups_of(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Topic { topic } = Topic::read(&frame.fields)?;
         let all = &self.service.queues;
@@ -113,7 +116,7 @@ impl Peer {
         Ok(Answer::body(json!({ "groupList": groups }).to_string().into_bytes()))
     }
 
-    /// Who is in a group (203).
+    /// Returns a group's members and subscriptions (request 203).
     pub(super) fn connections(&self, frame: &Frame) -> Result<Answer, Refused> {
         let Group { consumer_group: group } = Group::read(&frame.fields)?;
         let Some((members, said)) = self.service.groups.connections(&group) else {
@@ -130,8 +133,9 @@ impl Peer {
         Ok(Answer::body(told.to_string().into_bytes()))
     }
 
-    /// A group is to go on from a time, or from an offset of one queue (222): its members are told the offsets. Of one without
-    /// members the tools set those of a time themselves, once they have heard so.
+    /// Resets a group's offsets to a time, or one queue to an offset, and notifies the members (request 222).
+    /// For a reset by time of a group without members, the tools set the offsets themselves after the "not
+    /// online" error.
     pub(super) async fn reset_offsets(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = ResetOffset::read(&frame.fields)?;
         let ResetOffset { topic, group, timestamp, is_force, queue_id, offset } = header.clone();
@@ -179,7 +183,7 @@ impl Peer {
         Ok(Answer::body(self.offset_table(&topic, &offsets, Language::Java)))
     }
 
-    /// Offsets by queue. The C++ client cannot parse objects as keys, and expects a list.
+    /// Encodes offsets by queue. The C++ client cannot parse objects as keys and expects a list.
     fn offset_table(&self, topic: &str, offsets: &[(usize, i64)], language: Language) -> Vec<u8> {
         let mut rows = self.rows();
         if language == Language::Cpp {
@@ -192,7 +196,7 @@ impl Peer {
         rows.body("")
     }
 
-    /// What a consumer is at, as it says itself (307).
+    /// Forwards a running-info request to a consumer and returns its response (request 307).
     pub(super) async fn running_info(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = GetConsumerRunningInfo::read(&frame.fields)?;
         let GetConsumerRunningInfo { consumer_group: group, client_id: client, .. } = &header;
@@ -203,7 +207,7 @@ impl Peer {
         match member.ask(RequestCode::GetConsumerRunningInfo, &header).await {
             Some(answer) if answer.code == 0 => Ok(Answer { body: answer.body, ..Answer::done() }),
             Some(answer) => Err(refuse(answer.remark.unwrap_or_default())),
-            None => Err(refuse("does not answer".to_owned())),
+            None => Err(refuse("did not respond".to_owned())),
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Pulling messages, and waiting for them.
+//! Pull handler, with long polling.
 //!
-//! A pull looks at messages from its offset on until it has enough that are wanted, or has looked at enough, or has
-//! come to the end. What was looked at and is not wanted moves the offset on: the answer says so, at once. At
-//! the end it waits, if it may; what comes meanwhile and is not wanted ends that a few seconds later, however much it
-//! is. It waits, too, as long as nothing judges for a group whose consumers have a class filter.
+//! A pull scans from its offset until it has enough matching messages, has scanned its limit, or has reached
+//! the end of the queue. Filtered-out messages advance the offset, which the response reports immediately. At
+//! the end of the queue the pull waits, if the request allows it. If only non-matching messages arrive
+//! meanwhile, it responds within a few seconds. It also waits while a group that subscribes by class has no
+//! filter.
 
 mod collect;
 
@@ -30,59 +31,60 @@ use super::offsets::{blocking, signed};
 use super::selection::{Selection, Wanted};
 use super::traffic::Event;
 
-/// The most messages that one pull gets.
+/// Maximum number of messages in one pull response.
 const MAX_MESSAGES: usize = 1_024;
 
-/// The most bytes that one pull gets, but for one message that is larger. RocketMQ: `maxTransferBytesOnMessageInMemory`.
+/// Maximum bytes in one pull response. A larger message is sent alone. RocketMQ:
+/// `maxTransferBytesOnMessageInMemory`.
 const MAX_BYTES: usize = 256 * 1024;
 
-/// How many messages one pull looks at before it says how far it has come.
+/// Maximum number of messages that one pull scans before it responds.
 pub(super) const MAX_SCANNED: u64 = 16_000;
 
-/// How long it looks at messages before it says so.
+/// Maximum time that one pull scans before it responds.
 pub(super) const MAX_LOOKING: Duration = Duration::from_secs(1);
 
-/// How long a pull that waits may keep to itself that it passed over a message: its client commits an offset that it is
-/// told, five seconds later at most.
+/// Maximum delay before a waiting pull reports that it skipped messages. The client commits the reported
+/// offset within five seconds.
 const MAX_UNTOLD: Duration = Duration::from_secs(4);
 
-/// How many are looked at between two looks at the clock.
+/// Number of messages that are scanned between two checks of the time limit.
 const CHUNK: usize = 1_024;
 
-/// A pull that waits counts once more for each so many bytes of its expression, which is kept meanwhile.
+/// A waiting pull takes one extra permit for each this many bytes of its expression, which it retains.
 const LONG_EXPRESSION: usize = 1024;
 
-/// The longest that a pull waits, whatever it asks for. Clients give up after thirty seconds.
+/// Cap on the requested long-poll timeout. Clients time out after 30 seconds.
 const MAX_SUSPEND: Duration = Duration::from_secs(60);
 
-/// A pull, its header checked.
+/// A validated pull request.
 pub(super) struct Pull {
     pub(super) queue: Arc<Queue>,
     pub(super) topic: String,
     pub(super) group: String,
     wanted: Wanted,
     from: u64,
-    /// At least 1.
+    /// Maximum number of messages; at least 1.
     pub(super) max: usize,
     /// The size limit of the response, except for its first message.
     max_bytes: usize,
-    /// As its frame says it.
+    /// The client version from the request frame.
     pub(super) version: i32,
-    /// Until when it may wait.
+    /// End of the long poll, if the pull may wait.
     until: Option<Instant>,
 }
 
-/// Why messages cannot be judged.
+/// The reason why messages cannot be evaluated.
 pub(super) enum HeldUp {
-    /// Nothing judges for the group.
+    /// The group has no usable filter.
     Unfiltered(Unfiltered),
-    /// What does cannot be asked for a while.
+    /// The group's filter is paused.
     Paused(Paused),
 }
 
 impl Peer {
-    /// Answers a pull, with its header's fields and its sender's version. It may wait for long: so it keeps nothing else
-    /// of its request.
+    /// Serves a pull, given its header fields and the client version. It may wait a long time, so it retains
+    /// nothing else of the request.
     pub(super) async fn pull(
         self: &Arc<Self>,
         fields: Fields,
@@ -94,7 +96,7 @@ impl Peer {
         if self.is_behind(&header)
             && let Some(permit) = permits.working.take()
         {
-            // The answer may come behind requests that wait for a permit.
+            // Release the permit: the client's response may arrive after requests that are waiting for one.
             let working = Arc::clone(permit.semaphore());
             drop(permit);
             self.ask_subscriptions(&header).await;
@@ -107,7 +109,7 @@ impl Peer {
         };
         let (service, queue) = (&self.service, &pull.queue);
         let (mut end, mut filters) = (queue.watch_end(), service.filters.changes());
-        // From here on it may wait, and others are served meanwhile.
+        // Set once the pull starts waiting, which frees its request permit for other requests.
         let mut waiting = None;
         let (mut at, mut passed_over, mut until) = (pull.from, false, pull.until);
         loop {
@@ -139,13 +141,13 @@ impl Peer {
             }
             let until = match (until, &looked.held_up) {
                 (Some(until), _) if Instant::now() < until => until,
-                // Whoever cannot wait is told why there is nothing.
+                // A pull without long polling gets the reason as an error.
                 (None, Some(HeldUp::Unfiltered(unfiltered))) => {
                     return Err(Refused::new(Fault::Request, unfiltered.to_string()));
                 }
                 _ => return Ok(nothing(queue, at, passed_over)),
             };
-            // What was passed over is told at once, the first time; whoever waits already is not woken by it.
+            // Report skipped messages immediately, unless the pull is already waiting.
             if passed_over && waiting.is_none() {
                 return Ok(nothing(queue, at, passed_over));
             }
@@ -158,7 +160,7 @@ impl Peer {
                         permits.waiting = Some(permit);
                         waiting = Some(Counted::new(&service.metrics.rocketmq_waiting_pulls));
                     }
-                    // As many wait as may: this one comes again.
+                    // The limit of waiting pulls is reached. The client will pull again.
                     Err(_) => return Ok(nothing(queue, at, passed_over)),
                 }
             }
@@ -175,7 +177,7 @@ impl Peer {
         }
     }
 
-    /// Collects the messages that an expression selects, from an offset on.
+    /// Collects the messages that an expression selects, starting at offset `from`.
     async fn select(&self, pull: &Pull, selection: &Selection, from: u64) -> Result<Looked, Refused> {
         let mut looked = Looked::from(from);
         if from >= pull.queue.end() {
@@ -192,20 +194,20 @@ impl Peer {
         Ok(looked)
     }
 
-    /// Whether a pull knows a newer version of its group's subscription than heartbeats have told.
+    /// Returns whether a pull carries a newer subscription version than the group's heartbeats have reported.
     pub(super) fn is_behind(&self, header: &PullMessage) -> bool {
         let brings_its_own = header.has(PullMessage::SUBSCRIPTION) || header.has(PullMessage::CLASS_FILTER);
         let (group, topic) = (&header.consumer_group, &header.topic);
         !brings_its_own && self.service.groups.is_behind(group, topic, header.sub_version)
     }
 
-    /// How much of what may wait a pull takes whose expression has so many bytes.
+    /// Returns the number of long-poll permits for a pull whose expression has `expression` bytes.
     fn weight(&self, expression: usize) -> u32 {
         let most = self.service.limits.handles_per_connection;
         u32::try_from((1 + expression / LONG_EXPRESSION).min(most)).unwrap_or(u32::MAX)
     }
 
-    /// Checks a pull. The inner error is an answer that is known already: an offset outside of the queue.
+    /// Validates a pull. The inner error is the immediate response for an offset outside the queue.
     fn check(&self, header: PullMessage, version: i32) -> Result<Result<Pull, Answer>, Refused> {
         let service = &self.service;
         let refuse = |remark: String| Err(Refused::new(Fault::Request, remark));
@@ -236,7 +238,7 @@ impl Peer {
                 return moved("OFFSET_OVERFLOW_BADLY", if queue.is_whole() { begin } else { end });
             }
             Ok(from) if from >= begin => from,
-            // Nothing was there before: clients that keep their offsets themselves begin at 0.
+            // No message was ever deleted, and clients that store their own offsets start at 0.
             Ok(_) if queue.is_whole() => begin,
             _ => return moved("OFFSET_TOO_SMALL", begin),
         };
@@ -249,13 +251,14 @@ impl Peer {
         Ok(Ok(Pull { queue, topic, group, wanted, from, max, max_bytes, version, until }))
     }
 
-    /// What is wanted: the expression that comes along, or what the group's heartbeats say.
+    /// Returns the pull's selector: the expression in the request, or the subscription from the group's
+    /// heartbeats.
     fn wanted(&self, header: &PullMessage) -> Result<Wanted, Refused> {
         let known = self.service.groups.subscription(&header.consumer_group, &header.topic);
         if header.has(PullMessage::CLASS_FILTER) {
-            // What its filter puts off goes into topics of its name.
+            // The group name must be valid in the names of its retry and dead-letter topics.
             check_topic_name(&format!("{DEAD}{}", header.consumer_group))?;
-            // A filter server knows no heartbeats; here they tell the class.
+            // Unlike a standalone filter server, weir receives heartbeats, which name the class.
             return Ok(Wanted::Class(known.ok().and_then(Subscription::class)));
         }
         if header.has(PullMessage::SUBSCRIPTION) {
@@ -267,7 +270,7 @@ impl Peer {
     }
 }
 
-/// Looks at messages from an offset on. Returns the selected ones, and the offset after the last one that it looked at. Blocks
+/// Scans from offset `from`. Returns the selected messages and the offset after the last scanned one. Blocks
 /// on the disk.
 fn scan(
     queue: &Queue,
@@ -287,7 +290,7 @@ fn scan(
             wanted: &|stored| selection.wants(stored),
         };
         let (entries, next) = match queue.search(at, search) {
-            // What came before it is good. The next pull begins with it, and tells.
+            // Return the progress so far. The next pull starts at the failing message and reports the error.
             Err(_) if at > from => break,
             found => found?,
         };

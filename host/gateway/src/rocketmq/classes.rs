@@ -1,4 +1,4 @@
-//! What consumers register to be filtered by (302), with weir's own broker or through weir with another.
+//! Class filter registration (request 302), used by both weir's own broker and the gateway.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,22 +10,25 @@ use weir_filter::groups::{GroupError, Taken, Upload};
 use weir_wire::rocketmq::crc31;
 use weir_wire::rocketmq::header::RegisterFilterClass;
 
-/// How many filters are registered at one time: each takes a thread until it is compiled, and others need threads, too.
+/// Maximum number of concurrent filter registrations. Each occupies a blocking thread until the filter is
+/// compiled, and other work needs those threads too.
 pub const MAX_AT_ONCE: usize = 32;
 
-/// Consumers that send their filter begin to pull and send it at the same moment, and either may come first: for so long after
-/// they have begun it is waited for.
+/// How long after a consumer starts weir waits for its filter. Consumers start pulling and upload their
+/// filter at the same time, so either request may arrive first.
 const AWAITED: Duration = Duration::from_secs(10);
 
-/// For how long the filter of a consumer may still be on its way: one of this version, as its frames say it, that began then.
+/// Returns how much longer to wait for the filter of a consumer that started at `started_at`. `version` is
+/// the client version in its frames.
 pub fn awaited(version: i32, began: Instant) -> Option<Duration> {
-    /// The first that never sent any: 5.1.1.
+    /// The first client version that never uploads filters: 5.1.1.
     const SENDS_NONE: i32 = 435;
     let left = AWAITED.checked_sub(began.elapsed())?;
     (version < SENDS_NONE && !left.is_zero()).then_some(left)
 }
 
-/// What a consumer sends. `member` is the number of its connection, see [`Upload::member`].
+/// Builds the upload from a consumer's request. `member` is the consumer's connection ID; see
+/// [`Upload::member`].
 pub fn upload_of(header: RegisterFilterClass, body: Bytes, member: u64, from: SocketAddr) -> Upload {
     Upload {
         topic: header.topic,
@@ -38,27 +41,29 @@ pub fn upload_of(header: RegisterFilterClass, body: Bytes, member: u64, from: So
     }
 }
 
-/// Registers what a consumer sends, which it does every thirty seconds, with the checksum that it declares. Gives back
-/// whether that is in force: another member of its group may send a successor.
+/// Registers a consumer's filter, given its declared checksum. Consumers repeat the request every 30 seconds.
+/// Returns whether this filter is active: another member of the group may have uploaded a successor.
 ///
-/// Blocks while a component is compiled; call it off the async threads.
+/// Blocks while a component is compiled; do not call it on an async thread.
 ///
 /// # Errors
-/// What was in force stays then.
+/// When the filter is rejected. The active filter is then unchanged.
 pub fn register(filters: &GroupFilters, upload: &Upload, declared: i32) -> Result<bool, GroupError> {
     let taken = if declared == 0 { filters.register_if_absent(upload) } else { filters.register(upload) };
     let Taken::InForce(registered) = taken? else { return Ok(false) };
-    // RocketMQ compares it with nothing but the one before. 0: its sender could not tell.
+    // RocketMQ only compares the checksum with the previous one. 0 means that the client could not compute
+    // it.
     let (declared, actual) = (declared.cast_unsigned(), crc31(&upload.body));
     if !registered.unchanged && declared != 0 && declared != actual {
         let Upload { topic, group, .. } = upload;
-        info!(topic, group, declared, actual, "a filter came with a checksum that is not its own");
+        info!(topic, group, declared, actual, "the declared checksum of a filter does not match its content");
     }
     Ok(true)
 }
 
-/// What a consumer is told whose filter is in force, or not.
+/// Returns the response remark for a registration, or `None` if the uploaded filter is active.
 pub fn remark(is_in_force: bool) -> Option<String> {
-    let superseded = "the registered filter stays active: another member of the group sends it as its successor, or classCRC is 0";
+    let superseded = "the registered filter stays active: another member of the group uploaded it as the successor of \
+         this one, or classCRC is 0";
     (!is_in_force).then(|| superseded.to_owned())
 }

@@ -1,8 +1,8 @@
-//! The brokers that there are, and a door to each: an address of weir's own that leads to that broker and no other.
-//! Clients do not say which broker they mean; the address does.
+//! Broker discovery and broker proxies. Each broker gets its own local address, because RocketMQ requests do
+//! not name the target broker.
 //!
-//! The first door is at the configured port, and each further one four above the one before it: clients before 4.5.1
-//! use a broker's port less two as well.
+//! The first proxy listens on the configured port, and each further proxy four ports higher. Clients before
+//! 4.5.1 also connect to a broker's port minus two (the VIP channel).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,74 +24,74 @@ use super::Gateway;
 use super::relay::Counterpart;
 use super::remote::Remote;
 
-/// How often the name server is asked for brokers. RocketMQ: `pollNameServerInterval`.
+/// Interval between broker list queries to the name server. RocketMQ: `pollNameServerInterval`.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// How soon it is asked again when it did not answer, or knew no broker, or a broker is away.
+/// Retry interval when the name server did not respond or listed no brokers, or a broker is unreachable.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// How long it may take to answer.
+/// Timeout for a name server request.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The most doors: two ports each.
+/// Maximum number of proxies. Each uses two ports.
 const MAX_DOORS: usize = 256;
 
-/// The door to a broker that the name server has not listed for so long, and that is away, is closed.
+/// A proxy is closed once its broker has been unreachable and unlisted by the name server for this long.
 const UNLISTED: Duration = Duration::from_secs(10 * 60);
 
-/// The distance from one door's port to the next one's.
+/// Distance between the ports of consecutive proxies.
 const STEP: u16 = 4;
 
-/// How often a free pair of ports is looked for.
+/// Maximum number of attempts to find a free pair of ports.
 const TRIES: usize = 100;
 
-/// A broker, whatever its address: its name, and its number among those of that name; 0 is the master.
+/// Broker name and broker ID, independent of the address. ID 0 is the master.
 type Broker = (String, i64);
 
-/// The sockets of a door.
+/// The listening sockets of a proxy.
 struct Pair {
     socket: Socket,
-    /// At the port less two.
+    /// Listens on the main port minus two.
     second: Socket,
 }
 
-/// The listening sockets that are there before any broker is.
+/// The listening sockets that are bound before any broker is discovered.
 pub struct Listeners {
     name_server: Option<Socket>,
     first: Pair,
-    /// The address that the first door was to have; port 0 takes a free one.
+    /// The configured address of the first proxy. Port 0 selects a free port.
     asked: SocketAddr,
 }
 
-/// All doors.
+/// The proxies of all brokers.
 pub(super) struct Doors {
     asked: SocketAddr,
-    /// A broker is away: it may be elsewhere.
+    /// Notified when a broker is unreachable, since its address may have changed.
     pub(super) away: Notify,
-    /// Held for moments.
+    /// Locked only briefly.
     state: Mutex<State>,
 }
 
 struct State {
     doors: BTreeMap<Broker, Arc<Door>>,
-    /// Of those that are away, and that the name server does not list: since when.
+    /// The time since which each broker has been both unreachable and unlisted.
     unlisted: BTreeMap<Broker, Instant>,
-    /// The sockets of the first door, as long as it leads nowhere.
+    /// The sockets of the first proxy, until they are assigned to a broker.
     first: Option<Pair>,
-    /// How many places behind the first one were tried.
+    /// Number of port slots after the first that have been tried.
     tried: u16,
 }
 
-/// A door to a broker.
+/// Proxy for one broker.
 pub(super) struct Door {
     pub(super) broker: Broker,
-    /// Where clients come to it.
+    /// The address that clients connect to.
     pub(super) local: SocketAddr,
-    /// Where the broker is now.
+    /// The broker's current address.
     pub(super) address: watch::Sender<String>,
-    /// weir's own connection to it, while there is one. Held for moments.
+    /// weir's own connection to the broker, if any. Locked only briefly.
     kept: Mutex<Weak<Remote>>,
-    /// Nobody comes in any more.
+    /// Cancelled when the proxy stops accepting connections.
     pub(super) closed: CancellationToken,
 }
 
@@ -100,7 +100,7 @@ impl Door {
         self.address.borrow().clone()
     }
 
-    /// weir's own connection to the broker, if that is there.
+    /// Returns weir's own connection to the broker, if it is open.
     pub(super) fn remote(&self) -> Option<Arc<Remote>> {
         self.kept.lock().upgrade().filter(|remote| !remote.has_ended())
     }
@@ -120,7 +120,7 @@ impl Pair {
         Ok(Self { socket, second })
     }
 
-    /// At port 0, a free one whose neighbour is free, too.
+    /// Binds a pair of ports. With port 0, retries until both ports of a pair are free.
     fn find(address: SocketAddr) -> io::Result<Self> {
         let tries = if address.port() == 0 { TRIES } else { 1 };
         let mut found = Self::bind(address);
@@ -135,14 +135,14 @@ impl Pair {
 }
 
 impl Listeners {
-    /// Binds them. Without a name server's address weir is beside brokers alone.
+    /// Binds the listeners. Without a name server address, weir acts only as a filter server.
     ///
     /// # Errors
-    /// When an address cannot be listened on: with that address.
+    /// When an address cannot be bound. The error includes that address.
     pub async fn bind(name_server: Option<&str>, first: &str) -> Result<Self, (String, io::Error)> {
         async fn resolved(address: &str) -> io::Result<SocketAddr> {
             let mut found = tokio::net::lookup_host(address).await?;
-            found.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no such host"))
+            found.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address"))
         }
         let name_server = match name_server {
             None => None,
@@ -160,15 +160,15 @@ impl Listeners {
         Ok(Self { name_server, first, asked })
     }
 
-    /// Where clients find weir as their name server.
+    /// Returns the address of the name server listener, if there is one.
     ///
     /// # Errors
-    /// When the system does not know.
+    /// When the operating system cannot report the address.
     pub fn name_server(&self) -> io::Result<Option<SocketAddr>> {
         self.name_server.as_ref().map(Socket::local_addr).transpose()
     }
 
-    /// Whether nobody from elsewhere can connect.
+    /// Returns whether all listeners are bound to loopback addresses.
     pub fn are_loopback(&self) -> bool {
         let name_server = self.name_server.as_ref().and_then(|socket| socket.local_addr().ok());
         name_server.is_none_or(|address| address.ip().is_loopback()) && self.asked.ip().is_loopback()
@@ -182,7 +182,7 @@ impl Listeners {
 }
 
 impl Doors {
-    /// The sockets of the next door.
+    /// Binds the sockets of the next proxy.
     fn next(&self, state: &mut State) -> io::Result<Pair> {
         if let Some(first) = state.first.take() {
             return Ok(first);
@@ -194,31 +194,31 @@ impl Doors {
             state.tried += 1;
             let port = self.asked.port().checked_add(state.tried * STEP);
             let port = port.filter(|_| usize::from(state.tried) <= 2 * MAX_DOORS);
-            let port = port.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "no port is free"))?;
-            // Somebody else may listen there.
+            let port = port.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "no free port for a broker proxy"))?;
+            // Another process may be using the port.
             if let Ok(pair) = Pair::find(SocketAddr::new(self.asked.ip(), port)) {
                 return Ok(pair);
             }
         }
     }
 
-    /// Closes the doors to brokers that have long been away, and not `listed`.
+    /// Closes the proxies of brokers that have been unreachable and not `listed` for [`UNLISTED_TIMEOUT`].
     fn close(&self, listed: &BTreeSet<Broker>) {
         let mut state = self.state.lock();
         for broker in state.long_unlisted(listed, Instant::now()) {
             if let Some(door) = state.doors.remove(&broker) {
-                info!(broker = broker.0, id = broker.1, at = %door.local, "a broker is gone; its address is free");
+                info!(broker = broker.0, id = broker.1, at = %door.local, "broker removed; releasing its proxy address");
                 door.closed.cancel();
             }
-            // Its place is among those that were tried.
+            // Restart the port search, so that the released ports are reused.
             state.tried = 0;
         }
     }
 }
 
 impl State {
-    /// Notes which brokers are away and not `listed`; gives back those that have been so for long. One that is there may
-    /// be listed by another name server.
+    /// Records which brokers are unreachable and not `listed`, and returns those that have been so for
+    /// [`UNLISTED_TIMEOUT`]. A reachable broker is never returned, because another name server may list it.
     fn long_unlisted(&mut self, listed: &BTreeSet<Broker>, now: Instant) -> Vec<Broker> {
         let is_gone = |broker: &Broker, door: &Door| !listed.contains(broker) && door.remote().is_none();
         let unlisted = self.doors.iter().filter(|(broker, door)| is_gone(broker, door));
@@ -230,7 +230,7 @@ impl State {
 }
 
 impl Gateway {
-    /// Asks the name server for brokers again and again, and opens a door for each.
+    /// Polls the name server for brokers and opens a proxy for each.
     pub(super) async fn look_for_brokers(self: &Arc<Self>) {
         let mut failing = false;
         loop {
@@ -238,7 +238,7 @@ impl Gateway {
             if let Err(reason) = &found
                 && !failing
             {
-                warn!(name_servers = self.options.name_servers.join(";"), reason, "brokers are not known");
+                warn!(name_servers = self.options.name_servers.join(";"), reason, "cannot get the broker list from the name server");
             }
             failing = found.is_err();
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -251,7 +251,8 @@ impl Gateway {
         }
     }
 
-    /// How many there are.
+    /// Queries the broker list and updates the proxies. Returns the number of listed brokers that have a
+    /// proxy.
     async fn brokers(self: &Arc<Self>) -> Result<usize, String> {
         let own = self.name_server().await.map_err(|error| error.to_string())?;
         let asked =
@@ -272,13 +273,14 @@ impl Gateway {
         }
         if let Some(first) = left_out.first() {
             let n = left_out.len();
-            error!(n, first, most = MAX_DOORS, "brokers are left out: there is no address here for them");
+            error!(n, first, max = MAX_DOORS, "skipping brokers for which no proxy address is available");
         }
         self.doors.close(&listed);
         Ok(listed.len() - left_out.len())
     }
 
-    /// The door to a broker that the name server has at this address; `None` if there is no room for one.
+    /// Returns the proxy for a broker at `address`, opening or updating it as needed. Returns `None` if no
+    /// proxy can be opened.
     pub(super) fn door(self: &Arc<Self>, name: &str, id: i64, address: &str) -> Option<Arc<Door>> {
         let mut state = self.doors.state.lock();
         let broker = (name.to_owned(), id);
@@ -291,7 +293,7 @@ impl Gateway {
                 moves
             });
             if moved {
-                info!(broker = name, id, address, "a broker has moved");
+                info!(broker = name, id, address, "broker address changed");
             }
             return Some(Arc::clone(door));
         }
@@ -305,11 +307,11 @@ impl Gateway {
         let (local, socket, second) = match opened {
             Ok(opened) => opened,
             Err(error) => {
-                error!(broker = name, id, %error, "a broker has no address here");
+                error!(broker = name, id, %error, "cannot open a proxy address for the broker");
                 return None;
             }
         };
-        info!(broker = name, id, address, at = %local, "a broker was found");
+        info!(broker = name, id, address, at = %local, "broker discovered");
         let door = Arc::new(Door {
             broker: broker.clone(),
             local,
@@ -331,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_is_gone_once_it_was_long_not_listed() {
+    fn broker_expires_after_unlisted_timeout() {
         let [one, other] = ["one", "other"].map(|name| (name.to_owned(), 0));
         let door = |broker: &Broker| Door {
             broker: broker.clone(),

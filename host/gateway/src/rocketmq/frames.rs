@@ -12,13 +12,13 @@ use weir_wire::rocketmq::{Decoder, Frame, Limits};
 use super::large::{self, Ended, Large};
 use crate::memory::{PROGRESS_BYTES, Reservation, Share, attach};
 
-/// Room that is made in the read buffer for each read.
+/// Capacity reserved in the read buffer before each read.
 const READ_BUFFER: usize = 32 * 1024;
 
 /// Smaller frames need no reservation, so that most requests pass when the budget is exhausted. Their number is limited.
 pub const SMALL_FRAME: usize = 8 * 1024;
 
-/// Reads whole frames off a socket. A read that is cancelled leaves it unusable.
+/// Reads complete frames from a socket. Not cancel-safe: a cancelled read leaves it unusable.
 pub struct Frames {
     socket: OwnedReadHalf,
     buffer: BytesMut,
@@ -26,16 +26,17 @@ pub struct Frames {
     memory: Share,
 }
 
-/// A frame as it came.
+/// An undecoded frame.
 pub struct RawFrame {
-    /// Its bytes.
+    /// The bytes of the frame.
     pub bytes: Bytes,
-    /// To be kept as long as they, or what is made of them, are in memory. `None` for a [small](SMALL_FRAME) frame.
+    /// Must be held while the bytes, or data derived from them, are in memory. `None` for a
+    /// [small](SMALL_FRAME) frame.
     pub reservation: Option<Reservation>,
 }
 
 impl RawFrame {
-    /// Its bytes, which keep the reservation.
+    /// Returns the bytes with the reservation attached.
     pub(super) fn into_bytes(self) -> Bytes {
         match self.reservation {
             Some(reservation) => attach(self.bytes, reservation),
@@ -45,20 +46,21 @@ impl RawFrame {
 }
 
 impl Frames {
-    /// Reads frames within these limits, and reserves their size in `memory`.
+    /// Creates a reader that enforces `limits` and reserves the size of each frame in `memory`.
     pub fn new(socket: OwnedReadHalf, limits: Limits, memory: Share) -> Self {
         Self { socket, buffer: BytesMut::new(), decoder: Decoder::new(limits), memory }
     }
 
-    /// The decoder for its frames.
+    /// Returns the frame decoder.
     pub fn decoder(&self) -> &Decoder {
         &self.decoder
     }
 
-    /// The next frame; `None` at the end.
+    /// Reads the next frame. Returns `None` at the end of the stream.
     ///
     /// # Errors
-    /// See [`Ended`]. After a frame that is too large, [`large`](Self::large) can continue.
+    /// See [`ReadError`]. After a frame that is too large, reading can continue with
+    /// [`read_oversized`](Self::read_oversized).
     pub async fn next(&mut self) -> Result<Option<RawFrame>, Ended> {
         loop {
             if let Some(bytes) = self.decoder.cut(&mut self.buffer)? {
@@ -76,7 +78,8 @@ impl Frames {
         }
     }
 
-    /// Reads the rest of the frame in the buffer. It gets its own allocation, because the buffer would never shrink again.
+    /// Reads the rest of the partly buffered frame. The frame gets its own allocation, because the buffer
+    /// would never shrink again.
     async fn complete(&mut self) -> Result<RawFrame, Ended> {
         let size = size_of::<u32>() + (&self.buffer[..]).get_u32() as usize;
         let reservation = self.memory.reserve(size).await;
@@ -103,21 +106,21 @@ impl Frames {
         Ok(RawFrame { bytes: frame.into(), reservation: Some(reservation) })
     }
 
-    /// The next frame, which was too large. See [`large::read`].
+    /// Reads the frame that [`next`](Self::next) reported as too large. See [`oversized_request::read`].
     ///
     /// # Errors
-    /// See [`Ended`].
+    /// See [`ReadError`].
     pub async fn large(&mut self, largest_filter: usize, places: &Arc<Semaphore>) -> Result<Large, Ended> {
-        let large =
+        let request =
             large::read(&self.decoder, &mut self.socket, &mut self.buffer, largest_filter, places).await?;
         // Frees the capacity that the frame needed.
         self.buffer = BytesMut::from(&self.buffer[..]);
-        Ok(large)
+        Ok(request)
     }
 
-    /// The decoded frame; `None` if it cannot be decoded. Such a frame can still be forwarded.
+    /// Decodes a frame. Returns `None` if it cannot be decoded; such a frame can still be forwarded.
     pub(super) fn read(&self, frame: &Bytes) -> Option<Frame> {
         let read = self.decoder.read(frame.clone());
-        read.inspect_err(|error| tracing::debug!(%error, "a frame is passed on unread")).ok()
+        read.inspect_err(|error| tracing::debug!(%error, "cannot decode a frame; forwarding it unchanged")).ok()
     }
 }

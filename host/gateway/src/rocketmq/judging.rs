@@ -1,5 +1,5 @@
-//! Messages before a group's filter: as filters see them, and what becomes of each. For stored messages of weir's own
-//! broker and of others.
+//! Evaluation of stored RocketMQ messages with a group's filter, used by both weir's own broker and the
+//! gateway.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use weir_wire::rocketmq::{Message, properties};
 /// A batch ends once its decompressed bodies have this many bytes. Only filter threads decompress, one batch each.
 const MAX_DECOMPRESSED_BYTES: usize = 8 * 1024 * 1024;
 
-/// What a filter makes of a message.
+/// The action to take on a message after evaluation.
 #[derive(Clone, Debug)]
 pub enum Fate {
-    /// The group gets it.
+    /// Deliver the message to the group.
     Wanted,
-    /// It does not.
+    /// Filter the message out.
     Unwanted,
-    /// It is to be asked about again after this time.
+    /// Evaluate the message again after this delay.
     Later(Duration),
-    /// The filter broke on it.
+    /// The filter failed on the message.
     Broke(Arc<Failure>),
-    /// Its body cannot be decompressed, for this reason. It becomes a dead letter.
+    /// The body cannot be decompressed, for the given reason. The message is dead-lettered.
     Unreadable(Arc<str>),
-    /// The filter was too slow to come to it, or the batch ended before it.
+    /// Not evaluated: the time slice or the batch ended before this message.
     Unreached,
 }
 
@@ -38,7 +38,7 @@ pub enum Fate {
 pub struct Verdicts {
     /// The filters with their versions.
     pub filters: Arc<[FilterVersion]>,
-    /// One for each message; `None` if it was not evaluated.
+    /// One verdict per message; `None` if the message was not evaluated.
     pub each: Vec<Option<Verdict>>,
 }
 
@@ -49,7 +49,7 @@ pub enum Verdict {
     Given(Outcome, u8),
     /// A filter reads the body, which cannot be decompressed.
     Unreadable {
-        /// Why not.
+        /// The decompression error.
         reason: Arc<str>,
         /// Whether the failure policy delivers the message anyway.
         is_delivered: bool,
@@ -60,46 +60,48 @@ pub enum Verdict {
 pub struct Evaluated<M> {
     /// The messages.
     pub messages: Vec<M>,
-    /// What to do with each.
+    /// The disposition of each message.
     pub fates: Vec<Fate>,
-    /// Why.
+    /// The verdicts that led to the dispositions.
     pub verdicts: Verdicts,
 }
 
-/// Asks a worker: [`Worker::judge_turn`], or [`Worker::judge_turn_again`]. Consumers wait for a pull, and others for the
-/// thread.
+/// The worker method that evaluates a batch: [`Worker::judge_turn`] or [`Worker::judge_turn_again`]. Both are
+/// limited to one time slice, because consumers wait for the pull and other groups wait for the thread.
 pub type Ask = fn(&mut Worker, &Pinned, &Messages<'_>, u32) -> Judgement;
 
-/// An [`Ask`] that decides nothing: see [`Worker::hear_witness`].
+/// An [`EvaluateFn`] that uses the messages as probe messages and returns no verdicts. See
+/// [`Worker::hear_witness`].
 pub fn as_witness(worker: &mut Worker, chain: &Pinned, messages: &Messages<'_>, _first: u32) -> Judgement {
     worker.hear_witness(chain, messages);
     Judgement::Judged(Vec::new())
 }
 
-/// Stored messages that are to be judged.
+/// Stored messages to evaluate.
 pub struct Batch<M> {
-    /// The topic that they were sent to.
+    /// The topic that the messages were sent to.
     pub topic: String,
     /// The messages.
     pub messages: Vec<M>,
-    /// The bytes of one.
+    /// Returns the encoded bytes of a message.
     pub bytes: fn(&M) -> &Bytes,
-    /// How many bytes a body may have once it is unpacked, for filters that read it.
+    /// Maximum decompressed size of a body in bytes, for filters that read it.
     pub largest_unpacked: usize,
 }
 
-/// Has a group's filter judge messages, on a judging thread. Gives them back with the fate of each, or why the filter
-/// cannot be asked now: one that does not come back from a call gets no other message of the group until it does.
+/// Evaluates a batch on a filter worker thread. Returns the messages with their dispositions, or the reason
+/// why the filter cannot be called now. A filter that hangs gets no further messages of the group until the
+/// call returns.
 ///
 /// # Errors
-/// When a judging thread panicked.
+/// When the worker thread panicked.
 pub async fn judge<M: Send + 'static>(
     workers: &Workers,
     ask: Ask,
     chain: Arc<Chain>,
     batch: Batch<M>,
 ) -> Result<Result<Evaluated<M>, Paused>, Panicked> {
-    // A version that is new is configured there, which may take a while.
+    // Pinning a new version configures it, which can be slow.
     let pinned = match chain.pin_if_known() {
         Some(pinned) => pinned,
         None => tokio::task::spawn_blocking(move || chain.pin()).await?,
@@ -121,14 +123,14 @@ pub async fn judge<M: Send + 'static>(
     };
     let paused = pinned.abandon(held.filter());
     tokio::spawn(async move {
-        // Its messages are judged again: what it still says of them is said to nobody.
+        // The messages will be evaluated again, so discard the late result.
         drop(judging.end().await);
         pinned.took_back(held.filter());
     });
     Ok(Err(paused))
 }
 
-/// Evaluates messages on the calling thread. A body may have `limit` bytes when decompressed.
+/// Evaluates messages on the calling thread. `limit` is the maximum decompressed size of a body in bytes.
 ///
 /// # Errors
 /// When the chain cannot be called now.
@@ -155,14 +157,14 @@ pub fn evaluate(
             continue;
         };
         if reads_payload {
-            let (flags, body) = Message::body_of(bytes).expect("its properties lie behind it");
+            let (flags, body) = Message::body_of(bytes).expect("the body precedes the properties, which were found");
             match decompress(flags, &bytes.slice_ref(body), limit) {
                 Ok(payload) => {
                     decompressed += payload.len();
                     payloads.push(payload);
                 }
                 Err(error) => {
-                    // Finding out may have cost as much as the largest body.
+                    // The failed attempt may have cost as much as decompressing the largest allowed body.
                     decompressed += limit;
                     let reason = Arc::<str>::from(format!("the filter cannot read the payload: {error}"));
                     let is_delivered = chain.on_failure() == OnFailure::Deliver;
@@ -194,7 +196,7 @@ pub fn evaluate(
         Judgement::Paused(paused) => return Err(paused),
     };
     let decided_by = worker.decided_by().into_iter().chain(std::iter::repeat(0));
-    // What its turn did not come to has no outcome.
+    // Messages that the time slice did not reach have no outcome.
     for ((place, outcome), by) in places.into_iter().zip(outcomes).zip(decided_by) {
         if !matches!(outcome, Outcome::Reject) && !is_whole(stored[place], topic) {
             fates[place] = Fate::Unwanted;
@@ -212,13 +214,13 @@ pub fn evaluate(
     Ok((fates, Verdicts { filters: Arc::clone(chain.versions()), each: verdicts }))
 }
 
-/// Whether all of a message can be read. One that cannot is damaged, and is passed over: its client would drop it, and all
-/// that came with it.
+/// Returns whether the whole message can be decoded, and logs an error if not. Corrupt messages are skipped,
+/// because the client would drop them together with the rest of the response.
 fn is_whole(stored: &Bytes, topic: &str) -> bool {
     let read = Message::decode(&mut &stored[..]);
     if let Err(error) = &read {
         let offset = Message::queue_offset_of(stored);
-        tracing::error!(topic, offset, %error, "a stored message cannot be read");
+        tracing::error!(topic, offset, %error, "cannot decode a stored message");
     }
     read.is_ok()
 }

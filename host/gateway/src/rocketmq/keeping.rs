@@ -1,5 +1,5 @@
-//! weir's own connection to a broker: over it weir says that it is a filter server, as long as it is one, and looks
-//! after what waits at the broker.
+//! Broker session: weir's own connection to a broker. It renews the filter server registration and processes
+//! the messages that wait for a retry at that broker.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -16,17 +16,18 @@ use super::doors::Door;
 use super::remote::Remote;
 use crate::metrics::Counted;
 
-/// How often weir says so. The broker forgets a filter server after thirty seconds, or with its connection.
+/// Interval between registrations. The broker drops a filter server after 30 seconds, or when its connection
+/// closes.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How long the broker may take to answer. RocketMQ: the same three seconds.
+/// Timeout for a broker request. RocketMQ also uses three seconds.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// How soon a broker that is away is tried again.
+/// Delay before reconnecting to an unreachable broker.
 const AGAIN: Duration = Duration::from_secs(1);
 
 impl Gateway {
-    /// Keeps a connection to a broker, wherever it is.
+    /// Maintains a connection to a broker, following changes of its address.
     pub(super) async fn keep(self: Arc<Self>, door: Arc<Door>) {
         let (name, id) = (&door.broker.0, door.broker.1);
         let mut address = door.address.subscribe();
@@ -40,7 +41,7 @@ impl Gateway {
             };
             self.doors.away.notify_one();
             if reason != told {
-                warn!(broker = name, id, address = at, reason, "a broker is away; trying again");
+                warn!(broker = name, id, address = at, reason, "broker is unreachable; retrying");
                 told = reason;
             }
             tokio::select! {
@@ -50,7 +51,7 @@ impl Gateway {
         }
     }
 
-    /// Gives back why it does not go on.
+    /// Runs one session and returns the reason why it ended.
     async fn kept(self: &Arc<Self>, door: &Arc<Door>, address: &str) -> String {
         let own = match Remote::alone(address, &self.options.limits).await {
             Ok(own) => own,
@@ -60,15 +61,15 @@ impl Gateway {
         tokio::select! {
             reason = self.register(door, &own.remote) => reason,
             reason = self.attend(door, &own.remote) => reason,
-            () = own.remote.ended() => "it has closed the connection".to_owned(),
+            () = own.remote.ended() => "the broker closed the connection".to_owned(),
         }
     }
 
-    /// Registers weir as a filter server of the broker, at its door; gives back why the broker does not take it any
-    /// more.
+    /// Registers the proxy address as a filter server of the broker and renews the registration. Returns the
+    /// reason when a registration fails.
     async fn register(&self, door: &Door, remote: &Remote) -> String {
         let (name, id) = (&door.broker.0, door.broker.1);
-        // Where we listen on any address, consumers may take the one by which we reach the broker.
+        // With a wildcard listen address, advertise the local address of the connection to the broker.
         let ip = if door.local.ip().is_unspecified() { remote.local.ip() } else { door.local.ip() };
         let filter_server_addr = (self.options.advertise)(SocketAddr::new(ip, door.local.port()));
         let fields = RegisterFilterServer { filter_server_addr: filter_server_addr.clone() }.write();
@@ -87,7 +88,7 @@ impl Gateway {
                             broker = name,
                             id,
                             at = filter_server_addr,
-                            "weir is a filter server of the broker"
+                            "registered as a filter server of the broker"
                         );
                         Counted::new(&self.options.metrics.registrations)
                     });
@@ -96,15 +97,16 @@ impl Gateway {
                     info!(
                         broker = name,
                         id,
-                        "the broker takes no filter servers (RocketMQ from 4.9.6 and 5.1.1 on): its consumers are filtered if \
-                         weir is their name server"
+                        "the broker does not support filter servers (removed in RocketMQ 4.9.6 and \
+                             5.1.1); its consumers are filtered only if they use weir as their name \
+                             server"
                     );
                     return pending().await;
                 }
                 _ => {
                     return response
                         .remark
-                        .unwrap_or_else(|| format!("it answers with code {}", response.code));
+                        .unwrap_or_else(|| format!("the broker responded with code {}", response.code));
                 }
             }
             tokio::time::sleep(PERIOD).await;

@@ -1,7 +1,8 @@
-//! Requests that are larger than any message may be. Filters that consumers register are taken all the same; what else
-//! is so large is refused with a sentence, and passed over.
+//! Oversized requests, which exceed the frame size limit. Filter registrations are still accepted. Any other
+//! oversized request is discarded and answered with an error.
 //!
-//! Only for connections that have sent a proper request: what others announce is held against them at once.
+//! This applies only to connections that have already sent a valid request. On other connections, an
+//! oversized length prefix is a protocol error.
 
 use std::io;
 use std::sync::Arc;
@@ -16,22 +17,23 @@ use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
 
 use crate::memory::STALL_TIMEOUT;
 
-/// How many of them are read at one time, of all connections: each may take as much memory as the largest filter.
+/// Maximum number of oversized requests read concurrently, across all connections. Each may use as much
+/// memory as the largest allowed filter.
 pub const MAX_AT_ONCE: usize = 4;
 
-/// How long one waits for its turn: nothing else of its connection is read meanwhile.
+/// Maximum wait for a permit. Nothing else is read from the connection during the wait.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// Room that is made in the read buffer for each read.
+/// Capacity reserved in the read buffer before each read.
 const READ_BUFFER: usize = 64 * 1024;
 
-/// Why no more frames come.
+/// The reason why no more frames can be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Ended {
-    /// The socket failed, or its other end is gone.
+    /// The socket failed or the peer disconnected.
     #[error(transparent)]
     Socket(#[from] io::Error),
-    /// What comes is not the protocol.
+    /// The peer violated the protocol.
     #[error(transparent)]
     Violation(#[from] DecodeError),
     /// The peer sends a frame too slowly.
@@ -39,21 +41,21 @@ pub enum Ended {
     Stalled,
 }
 
-/// A request that was too large for its decoder.
+/// A request that exceeded the decoder's frame size limit.
 #[derive(Debug)]
 pub enum Large {
-    /// A filter that a consumer registers, and its place among those that are there at one time.
+    /// A filter registration, with its concurrency permit.
     Filter(Frame, OwnedSemaphorePermit),
-    /// Anything else, without its body, and why it is refused.
+    /// A rejected request, without its body, and the error message.
     Refused(Frame, String),
 }
 
-/// Takes the request off `buffer` and `socket` that `decoder` has found [too large](DecodeError::FrameTooLarge);
-/// `largest_filter` is the size of the largest artifact that is taken, and `places` has a permit for each filter that may
-/// be there at one time.
+/// Reads from `buffer` and `socket` the request that `decoder` reported as [too
+/// large](DecodeError::FrameTooLarge). `max_filter_size` is the artifact size limit, and `permits` limits the
+/// number of oversized filters in memory.
 ///
 /// # Errors
-/// When its header cannot be read, or the socket ends.
+/// When the header cannot be decoded, or the socket closes.
 pub async fn read(
     decoder: &Decoder,
     socket: &mut (impl AsyncRead + Unpin),
@@ -68,7 +70,7 @@ pub async fn read(
         }
     };
     let is_filter = RequestCode::of(request.code) == Some(RequestCode::RegisterMessageFilterClass);
-    // It comes in base64.
+    // The artifact is base64-encoded.
     let most = largest_filter.div_ceil(3).saturating_mul(4).saturating_add(decoder.limits().header);
     if is_filter && size <= most {
         if let Ok(place) = timeout(MAX_WAIT, Arc::clone(places).acquire_owned()).await {
@@ -79,13 +81,13 @@ pub async fn read(
             return Ok(Large::Filter(decoder.read(buffer.split_to(size).freeze())?, place));
         }
         pass_over(socket, buffer, size).await?;
-        let remark = format!("{MAX_AT_ONCE} large filters are being registered already; send it again");
+        let remark = format!("{MAX_AT_ONCE} large filters are already being registered; retry the request");
         return Ok(Large::Refused(request, remark));
     }
     pass_over(socket, buffer, size).await?;
     let taken = if is_filter { most } else { decoder.limits().frame };
     let key = if is_filter { "plugins.max-artifact-size" } else { "limits.max-message-size" };
-    Ok(Large::Refused(request, format!("the request has {size} bytes; at most {taken} are taken ({key})")))
+    Ok(Large::Refused(request, format!("the request has {size} bytes; the limit is {taken} ({key})")))
 }
 
 async fn pass_over(

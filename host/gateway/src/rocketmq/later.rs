@@ -1,12 +1,14 @@
-//! Messages that a group's filter puts off, or breaks on. Their queue does not wait for them: they go back to the
-//! broker, into the retry topic of the group that filter servers pull for, with a level of delay. Whichever weir holds
-//! the lock of that topic's queue takes them out again when their time has come, and has them judged again: what is
-//! wanted then goes to the retry topic of its group, which no class filters, and what the filter breaks on again and
-//! again is a dead letter.
+//! Retry of messages that a group's filter reschedules or fails on.
 //!
-//! So everything that waits is kept by the broker, and any instance goes on with it. A message may come twice if the
-//! broker goes away while it is on its way out. Members of a group that broadcasts read no retry topic: what their filter
-//! does not decide on at once is a dead letter.
+//! Such messages do not block their queue. They are sent back to the broker with a delay level, into the
+//! retry topic of the filter servers' consumer group. When they are due, the weir instance that holds the
+//! lock on that topic's queue pulls them and evaluates them again. Accepted messages go to the retry topic of
+//! their own group, to which no class filter applies. Messages on which the filter keeps failing are
+//! dead-lettered.
+//!
+//! All pending retries are therefore stored in the broker, and any instance can continue them. A message may
+//! be duplicated if the broker goes down while it is being retried. Broadcasting groups do not read a retry
+//! topic, so a message that their filter does not decide immediately is dead-lettered.
 
 mod broker;
 
@@ -29,25 +31,25 @@ use super::judging::{Batch, Fate, judge};
 use super::marks::{self, CLASS, JUDGED_IN, RETRY};
 use super::remote::Remote;
 
-/// How long to leave the queue alone that another instance looks after, or that is not there yet.
+/// Delay before checking the retry queue again when another instance owns it or it does not exist yet.
 const LEFT_ALONE: Duration = Duration::from_secs(5);
 
-/// After how long messages are tried again that the broker did not take.
+/// Delay before resending messages that the broker did not store.
 const NOT_TAKEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// A group on a topic, whose filter is asked.
+/// A consumer group's subscription to a topic.
 #[derive(Clone, Copy)]
 pub(super) struct Subscriber<'a> {
     pub(super) topic: &'a str,
     pub(super) group: &'a str,
-    /// The class that its consumers name, if that is known.
+    /// The filter class that the consumers name, if known.
     pub(super) class: Option<&'a ClassName>,
-    /// Each member gets all messages, and none again.
+    /// Whether the group broadcasts: each member receives every message, and nothing is redelivered.
     pub(super) broadcasts: bool,
 }
 
 impl Gateway {
-    /// A group's filter wants to be asked again about a message.
+    /// Schedules a message for another evaluation after `delay`, as the group's filter requested.
     pub(super) async fn put_off(
         &self,
         door: &Door,
@@ -58,14 +60,16 @@ impl Gateway {
         let message = Message::decode(&mut &*stored)?;
         if of.broadcasts {
             let reason =
-                "the filter puts it off, and the group broadcasts: nothing comes to its members again";
+                "the filter rescheduled the message, but a broadcasting group does not support \
+                     redelivery";
             return door.bury(of, &message, &reason).await;
         }
         let level = marks::level_of(&self.options.delay_levels, delay);
         door.wait(of, &message, message.properties, level).await
     }
 
-    /// A group's filter broke on a message: it is asked again, with growing pauses, and then no more.
+    /// Handles a filter failure: retries the message with backoff, and dead-letters it after the last
+    /// attempt.
     pub(super) async fn withhold(
         &self,
         door: &Door,
@@ -82,7 +86,7 @@ impl Gateway {
         door.wait(of, &message, &properties, broke as usize).await
     }
 
-    /// Moves a message whose body a filter cannot read to the group's dead letters.
+    /// Dead-letters a message whose body a filter cannot read.
     pub(super) async fn dead_letter(
         &self,
         door: &Door,
@@ -93,13 +97,14 @@ impl Gateway {
         door.bury(of, &Message::decode(&mut &*stored)?, &reason).await
     }
 
-    /// A message came out in vain: it comes out again, with growing pauses.
+    /// Requeues, with backoff, a due message that could not be evaluated or delivered.
     async fn postpone(&self, door: &Door, of: Subscriber<'_>, message: &Message<'_>) -> Result<(), NotTaken> {
         let (properties, level) = marks::in_vain(message.properties, &self.options.delay_levels);
         door.wait(of, message, &properties, level).await
     }
 
-    /// Looks after what waits at a broker; gives back why it does not go on. Only masters take messages.
+    /// Processes a broker's retry queue until an error occurs, and returns that error. Does nothing for
+    /// replicas, since only masters store messages.
     pub(super) async fn attend(self: &Arc<Self>, door: &Arc<Door>, remote: &Remote) -> String {
         if door.broker.1 != 0 {
             return std::future::pending().await;
@@ -112,7 +117,7 @@ impl Gateway {
         }
     }
 
-    /// Takes messages out until the queue is another instance's, or turns out not to be there.
+    /// Consumes the retry queue until another instance owns it or it turns out not to exist.
     async fn take_out(self: &Arc<Self>, door: &Arc<Door>, remote: &Remote) -> Result<(), NotTaken> {
         let mut next = None;
         while door.is_ours(remote, &self.client_id).await? {
@@ -143,9 +148,9 @@ impl Gateway {
         Ok(())
     }
 
-    /// Judges messages beside each other: one that is slow holds up none but those that come out behind it. Those that
-    /// the broker does not take are tried again, and no others: they would come twice. False: the queue has become
-    /// another instance's before all were taken.
+    /// Evaluates the messages concurrently, so that a slow one delays only later batches. Only the messages
+    /// that the broker fails to store are retried, since retrying the others would duplicate them. Returns
+    /// `false` if another instance took over the queue before all were stored.
     async fn judge_again(
         self: &Arc<Self>,
         door: &Arc<Door>,
@@ -169,11 +174,11 @@ impl Gateway {
                     Ok(Err((stored, reason))) => {
                         if !std::mem::replace(&mut told, true) {
                             let broker = &door.broker.0;
-                            warn!(broker, %reason, "messages that were put off are not taken; trying again");
+                            warn!(broker, %reason, "cannot store rescheduled messages in the broker; retrying");
                         }
                         left.push(stored);
                     }
-                    Err(panicked) => error!(%panicked, "a message that was put off is lost"),
+                    Err(panicked) => error!(%panicked, "a rescheduled message was lost because its task panicked"),
                 }
             }
             if left.is_empty() {
@@ -190,13 +195,13 @@ impl Gateway {
         let message = match Message::decode(&mut &stored[..]) {
             Ok(message) => message,
             Err(error) => {
-                error!(%error, "a message that was put off cannot be read; it is passed over");
+                error!(%error, "cannot decode a rescheduled message; skipping it");
                 return Ok(());
             }
         };
         let mark = |name| properties::get(message.properties, name);
         let (Some(topic), Some(group)) = (mark(JUDGED_IN), mark(FOR)) else {
-            warn!(topic = message.topic, "a message is passed over that no filter put off");
+            warn!(topic = message.topic, "skipping a message in the retry queue that no filter rescheduled");
             return Ok(());
         };
         let class = mark(CLASS).and_then(|name| ClassName::new(name).ok());
@@ -231,9 +236,9 @@ impl Gateway {
             Fate::Unreached => self.postpone(door, of, &message).await,
         };
         match sent {
-            // Perhaps the topic that it was for takes nothing, but the one that it came from does.
+            // The destination topic may reject writes while the retry topic still accepts them.
             Err(reason @ NotTaken::Refused { .. }) => {
-                warn!(topic, group, %reason, "a message that was put off goes on waiting");
+                warn!(topic, group, %reason, "the broker rejected a rescheduled message; returning it to the retry queue");
                 self.postpone(door, of, &message).await
             }
             sent => sent,

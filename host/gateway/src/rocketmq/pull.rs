@@ -1,10 +1,10 @@
-//! Pulls that a group's class filter judges: weir pulls from the broker as RocketMQ's filter server does, and answers
-//! with what the filter accepts, byte for byte.
+//! Filtered pulls. Like RocketMQ's filter server, weir pulls from the broker and responds with the messages
+//! that the group's class filter accepts, byte for byte.
 //!
-//! A pull goes on from one answer of the broker to the next until it has as many messages as are wanted, has looked at
-//! enough, or has come to the end. What was looked at and is not wanted moves the offset on, which the answer says.
-//! A pull that has found nothing waits: at the broker for messages, here for a filter. It tells of what it passed over a
-//! few seconds later, however much that is.
+//! A client's pull continues over several broker responses until it has the requested number of messages, has
+//! scanned its limit, or has reached the end of the queue. Filtered-out messages advance the offset in the
+//! response. A pull that has found nothing waits: at the broker for messages, or in weir for a filter. If it
+//! has skipped any messages, it reports the new offset within a few seconds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,51 +30,52 @@ use super::relay::{Relay, refused};
 use crate::memory::attach;
 use crate::metrics::Counted;
 
-/// The most messages that one pull gets.
+/// Maximum number of messages in one pull response.
 const MAX_MESSAGES: usize = 1_024;
 
-/// A pull that has so many bytes gathers no more. RocketMQ: `maxTransferBytesOnMessageInMemory`.
+/// A pull stops collecting messages at this many bytes. RocketMQ: `maxTransferBytesOnMessageInMemory`.
 const MAX_BYTES: usize = 256 * 1024;
 
-/// How many messages one pull looks at before it says how far it has come.
+/// Maximum number of messages that one pull scans before it responds.
 const MAX_SCANNED: i64 = 16_000;
 
-/// How many pulls go to the broker at once: it answers each with 32 messages, whatever is asked for.
+/// Maximum number of concurrent broker pulls for one client pull. The broker returns 32 messages per pull,
+/// however many are requested.
 const MAX_AHEAD: i64 = 12;
 
-/// Of how many queues a connection remembers what the broker told.
+/// Maximum number of queues in a connection's [`QueueHints`].
 const MAX_KNOWN: usize = 1_024;
 
-/// How long one pull looks at messages before it says so.
+/// Maximum time that one pull scans before it responds.
 const MAX_LOOKING: Duration = Duration::from_secs(1);
 
-/// How long a pull may keep to itself that it passed over a message: its client commits an offset that it is told, five
-/// seconds later at most.
+/// Maximum delay before a pull reports that it skipped messages. The client commits the reported offset
+/// within five seconds.
 const MAX_UNTOLD: Duration = Duration::from_secs(4);
 
-/// The longest that a pull waits, whatever it asks for: clients give up after thirty seconds, and brokers answer up to
-/// five later than they are asked to.
+/// Cap on the requested long-poll timeout. Clients time out after 30 seconds, and brokers respond up to five
+/// seconds late.
 const MAX_SUSPEND: Duration = Duration::from_secs(20);
 
-/// How much later than that an answer may come.
+/// Time allowed for a broker response beyond the long-poll timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long speculative responses are awaited after the first one. They may be stuck behind a response that waits for memory.
 const PREFETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// After how long a message is tried again that the broker did not take back.
+/// Delay before retrying a message that the broker did not store in the retry queue.
 const NOT_TAKEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the broker told last of queues, by topic and number: whoever goes on there asks at once for all that it will look
-/// at.
+/// The latest state that the broker reported for each queue, by topic and queue ID. It lets the next pull
+/// prefetch immediately.
 #[derive(Default)]
 pub(super) struct Known(Mutex<HashMap<(String, i32), Told>>);
 
 #[derive(Clone, Copy)]
 struct Told {
-    /// The offset of the next message that comes.
+    /// The offset that the next stored message will get.
     end: i64,
-    /// How many messages the broker sends at once; 0 if that is not known yet.
+    /// Number of messages per broker response; 0 if unknown.
     at_once: i64,
 }
 
@@ -98,53 +99,54 @@ impl Known {
     }
 }
 
-/// A pull under way.
+/// State of a client's pull.
 struct Pull<'a> {
     request: &'a Frame,
     header: PullMessage,
-    /// The class that its consumer names, if that is known.
+    /// The filter class that the consumer names, if known.
     named: Option<ClassName>,
-    /// How many messages are wanted.
+    /// Number of messages requested.
     most: usize,
     /// The size limit of the response, except for its first message.
     max_bytes: usize,
     /// The bodies of the broker's last responses. Their memory reservations also cover the copies in `body`.
     fetched: Vec<Bytes>,
     start: Instant,
-    /// Until when it may wait.
+    /// End of the long poll, if the pull may wait.
     until: Option<Instant>,
-    /// The messages that are wanted, as they came.
+    /// The accepted messages, unmodified.
     body: BytesMut,
     messages: usize,
-    /// The offset behind the last one that was looked at.
+    /// The offset after the last scanned message.
     next: i64,
-    /// The offsets of the queue's first message and of the next one that comes, as the broker has told.
+    /// The queue's minimum and maximum offset, as the broker reported them.
     ends: (i64, i64),
-    /// How many messages the broker sends at once.
+    /// Number of messages per broker response.
     at_once: i64,
-    /// Held by a pull that goes on after its first look: it may have messages, and pulls ahead.
+    /// Held by a pull that continues after its first scan, and may therefore buffer messages and prefetch.
     gathering: Option<SemaphorePermit<'a>>,
 }
 
-/// What the broker sent of a queue.
+/// Messages that the broker returned for a queue.
 struct Fetched {
     messages: Vec<Bytes>,
-    /// The offset behind them.
+    /// The offset after the last message.
     next: i64,
 }
 
-/// What a look at messages came to.
+/// The result of one scan step.
 enum Looked {
-    /// It can go on at the next offset.
+    /// The pull can continue at the next offset.
     GoOn,
-    /// This is the answer.
+    /// The pull is complete, with this response.
     Done(Frame),
-    /// What was found is the answer; if nothing was, it waits so long, or until another filter may judge.
+    /// The pull responds with what it has found. If it found nothing, it waits for this long or until the
+    /// group's filter changes.
     HeldUp(Duration),
 }
 
 impl Relay {
-    /// The answer to a pull.
+    /// Serves a filtered pull and returns its response.
     pub(super) async fn pull(&self, door: &Door, request: &Frame) -> Frame {
         let mut pull = match Pull::new(request) {
             Ok(pull) => pull,
@@ -155,7 +157,7 @@ impl Relay {
         }
         let (topic, group) = (pull.header.topic.clone(), pull.header.consumer_group.clone());
         let named = self.named(&topic, &group);
-        // Consumers of one process may share a connection, and begin one after the other.
+        // Consumers in one process may share a connection and start at different times.
         let began = named.as_ref().map_or(self.connected, |(_, since)| self.connected.max(*since));
         pull.named = named.map(|(class, _)| class);
         let mut changes = self.gateway.filters.changes();
@@ -169,7 +171,7 @@ impl Relay {
                     Looked::Done(answer) => return answer,
                     Looked::HeldUp(pause) => (pause, None),
                 },
-                // Whoever cannot wait is told why there is nothing.
+                // A pull without long polling gets the reason as an error.
                 Err(unfiltered) if pull.until.is_none() && !pull.has_looked() => {
                     return refused(request, unfiltered.to_string());
                 }
@@ -180,7 +182,8 @@ impl Relay {
             };
             let until = pull.until.filter(|until| !pull.has_looked() && Instant::now() < *until);
             let Some(until) = until else { return self.found(&mut pull) };
-            // Others gather meanwhile; and what it looks at next may be held up, too.
+            // Release the permit for other pulls while waiting. Do not prefetch afterwards, since the next
+            // scan may be blocked too.
             (pull.gathering, pull.at_once) = (None, 0);
             pull.fetched.clear();
             tokio::select! {
@@ -193,7 +196,7 @@ impl Relay {
         }
     }
 
-    /// Has the broker send what comes next, and the filter judge it.
+    /// Fetches the next messages from the broker and evaluates them.
     async fn look<'a>(&'a self, pull: &mut Pull<'a>, chain: Arc<Chain>, door: &Door) -> Looked {
         let suspend = match pull.until {
             Some(until) if pull.messages == 0 && pull.is_at_end() => {
@@ -218,7 +221,7 @@ impl Relay {
         if chain.wants_witness()
             && let Some(newest) = self.newest(pull).await
         {
-            // Whatever keeps the filter from being asked does so below, too.
+            // An error here recurs in the evaluation below, which handles it.
             let _ = judge(workers, as_witness, Arc::clone(&chain), batch(newest)).await;
         }
         let judged = judge(workers, Worker::judge_turn, Arc::clone(&chain), batch(fetched.messages)).await;
@@ -226,7 +229,7 @@ impl Relay {
             Ok(Ok(judged)) => judged,
             Ok(Err(paused)) => return Looked::HeldUp(paused.retry_after),
             Err(panicked) => {
-                return Looked::Done(refused(pull.request, format!("it was given up: {panicked}")));
+                return Looked::Done(refused(pull.request, format!("the request was aborted: {panicked}")));
             }
         };
         let reached = fates.iter().filter(|fate| !matches!(fate, Fate::Unreached));
@@ -246,7 +249,7 @@ impl Relay {
             pull.until = pull.until.map(|until| until.min(Instant::now() + MAX_UNTOLD));
         }
         if pull.messages == 0 && pull.is_at_end() {
-            // It waits, and others gather meanwhile.
+            // Release the permit for other pulls while this one waits.
             pull.gathering = None;
         } else if pull.gathering.is_none() {
             pull.gathering = self.gathering.try_acquire().ok();
@@ -254,7 +257,8 @@ impl Relay {
         if pull.is_over() { Looked::Done(self.found(pull)) } else { Looked::GoOn }
     }
 
-    /// The last message of the queue, and what has come since; `None` if the broker does not send it: the next try does without.
+    /// Fetches the last known message of the queue and any newer ones, as probe messages. Returns `None` if
+    /// the broker does not return them; the next attempt then proceeds without a probe.
     async fn newest(&self, pull: &Pull<'_>) -> Option<Vec<Bytes>> {
         let mut request = pull.of_ours(Duration::ZERO);
         request.opaque = self.remote.own_number();
@@ -263,13 +267,13 @@ impl Relay {
         cut(response.frame.body).ok()
     }
 
-    /// Has the broker send what comes next, of a queue of which so many messages are thought to be enough. The error is the
-    /// answer, if that is known by then.
+    /// Fetches the next messages from the broker. `enough` is the estimated number of messages to scan. The
+    /// error is the response for the client, if the pull is already complete.
     async fn fetch(&self, pull: &mut Pull<'_>, enough: usize, suspend: Duration) -> Result<Fetched, Frame> {
         let (at, at_once) = (pull.next, pull.at_once);
         // The next response may need their memory.
         pull.fetched.clear();
-        // Brokers may answer later than they are asked to; whoever has something to tell does not wait for that.
+        // Brokers may respond late. A pull that has progress to report does not wait for that.
         let patience = if pull.has_looked() && !suspend.is_zero() { suspend } else { suspend + PATIENCE };
         let (mut asked, mut request) = (Vec::new(), pull.of_ours(suspend));
         for nth in 0..pull.ahead(enough) {
@@ -283,7 +287,7 @@ impl Relay {
         for (nth, asked) in (0..).zip(asked) {
             let is_first = nth == 0;
             if !is_first && fetched.next != at + nth * at_once {
-                // The broker sent fewer at once: what was pulled ahead does not follow them.
+                // The broker returned a smaller batch, so the prefetched messages are not contiguous with it.
                 break;
             }
             let response = match asked {
@@ -295,17 +299,17 @@ impl Relay {
                 Ok(response) if response.frame.code == ResponseCode::Success.number() => response,
                 _ if !is_first => break,
                 _ if pull.has_looked() => return Err(self.found(pull)),
-                // The end, an offset outside of the queue, or a refusal.
+                // End of the queue, an offset out of range, or an error.
                 Ok(response) => {
                     self.known.set(&pull.header, None);
                     return Err(Frame { opaque: pull.request.opaque, ..response.frame });
                 }
-                Err(unanswered) => return Err(refuse(format!("the broker: {unanswered}"))),
+                Err(unanswered) => return Err(refuse(format!("the broker request failed: {unanswered}"))),
             };
             let told = PullResult::read(&response.frame.fields);
-            let told = told.map_err(|error| refuse(format!("the broker's answer: {error}")))?;
+            let told = told.map_err(|error| refuse(format!("invalid response from the broker: {error}")))?;
             let messages = cut(response.frame.body.clone());
-            let messages = messages.map_err(|error| refuse(format!("the broker's answer: {error}")))?;
+            let messages = messages.map_err(|error| refuse(format!("invalid response from the broker: {error}")))?;
             fetched.messages.extend(messages);
             pull.at_once = told.next_begin_offset - fetched.next;
             pull.ends = (told.min_offset, told.max_offset);
@@ -313,18 +317,18 @@ impl Relay {
             has_large |= response.frame.body.len() > MAX_BYTES;
             pull.fetched.push(response.frame.body);
         }
-        // The last ones are fewer.
+        // The last batch of a queue is smaller, so keep the previous batch size.
         let mut at_once = if fetched.next < pull.ends.1 { pull.at_once } else { at_once };
         if has_large {
-            // Large messages are not pulled ahead.
+            // Large messages are not prefetched.
             (pull.at_once, at_once) = (0, 0);
         }
         self.known.set(&pull.header, Some(Told { end: pull.ends.1, at_once }));
         Ok(fetched)
     }
 
-    /// Takes what is wanted and leaves the rest behind, up to a message that has to stay where it is for a while. Gives
-    /// back whether it came to the end: else the pull has enough.
+    /// Applies the dispositions in order. Returns `true` if all messages were handled, and `false` if the
+    /// response is full. The error is the time to wait when a message must stay in its queue.
     async fn sort(
         &self,
         pull: &mut Pull<'_>,
@@ -356,7 +360,8 @@ impl Relay {
                 Fate::Unreadable(reason) => self.gateway.dead_letter(door, of, message, &reason).await,
             };
             if let Err(reason) = taken {
-                warn!(topic = of.topic, group = of.group, %reason, "a message that its filter did not decide on stays in its queue");
+                warn!(topic = of.topic, group = of.group, %reason, "cannot move a message without a verdict to the retry or dead-letter queue; it stays \
+                     in its queue");
                 return Err(NOT_TAKEN_PAUSE);
             }
             pull.next = Message::queue_offset_of(message).map_or(pull.next, |offset| offset + 1);
@@ -364,7 +369,8 @@ impl Relay {
         Ok(true)
     }
 
-    /// The answer with what was found; if nothing was, with how far the pull has looked.
+    /// Builds the response with the accepted messages or, if there are none, with the offset that the scan
+    /// reached.
     fn found(&self, pull: &mut Pull<'_>) -> Frame {
         let (code, remark) = match (pull.messages, pull.has_looked()) {
             (0, false) => (ResponseCode::PullNotFound, "OFFSET_OVERFLOW_ONE"),
@@ -390,7 +396,7 @@ impl Relay {
 }
 
 impl<'a> Pull<'a> {
-    /// Reads a pull. The error is its answer.
+    /// Parses a pull request. The error is the response for the client.
     fn new(request: &'a Frame) -> Result<Self, Box<Frame>> {
         let refused = |remark| Box::new(refused(request, remark));
         let header = PullMessage::read(&request.fields).map_err(|error| refused(error.to_string()))?;
@@ -417,17 +423,17 @@ impl<'a> Pull<'a> {
         })
     }
 
-    /// Whether it has looked at any message.
+    /// Returns whether the pull has scanned any message.
     fn has_looked(&self) -> bool {
         self.next > self.header.queue_offset
     }
 
-    /// Whether it has come to the end of its queue, as far as the broker has told.
+    /// Returns whether the pull has reached the end of the queue, as last reported by the broker.
     fn is_at_end(&self) -> bool {
         self.next >= self.ends.1
     }
 
-    /// Whether what was found is to be told now.
+    /// Returns whether the pull should respond now.
     fn is_over(&self) -> bool {
         if self.next - self.header.queue_offset >= MAX_SCANNED {
             return true;
@@ -444,8 +450,8 @@ impl<'a> Pull<'a> {
         }
     }
 
-    /// How many pulls go to the broker at once: as many as it takes to find what is still wanted, if the queue goes on
-    /// as it began; before it has, so many messages are thought to be enough.
+    /// Returns how many broker pulls to send at once: enough to fill the response at the acceptance rate seen
+    /// so far. Before the first scan, `enough` is the estimated number of messages to scan.
     fn ahead(&self, enough: usize) -> i64 {
         if self.at_once <= 0 || self.gathering.is_none() {
             return 1;
@@ -461,8 +467,8 @@ impl<'a> Pull<'a> {
         enough.min((self.ends.1 - self.next) / self.at_once).clamp(1, MAX_AHEAD)
     }
 
-    /// The same pull as a filter server sends it: all messages, for nobody's offsets. Its number, and the offset that it
-    /// begins at, are still to be set.
+    /// Builds the pull that a filter server would send: it subscribes to all messages and commits no offset.
+    /// The caller sets the request ID and the start offset.
     fn of_ours(&self, suspend: Duration) -> Frame {
         let suspends = if suspend.is_zero() { 0 } else { PullMessage::SUSPEND };
         let ours = PullMessage {
@@ -476,7 +482,7 @@ impl<'a> Pull<'a> {
             max_msg_bytes: self.header.max_msg_bytes.map(|_| i32::try_from(MAX_BYTES).unwrap_or(i32::MAX)),
             ..self.header.clone()
         };
-        // What else newer clients say of it, brokers of their time may want to know.
+        // Keep the extra fields of newer clients, which newer brokers may need.
         let mut request = self.request.clone();
         request.fields.set_all(&ours.write());
         request

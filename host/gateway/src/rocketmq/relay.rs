@@ -1,8 +1,8 @@
-//! A client's connection, and its counterpart at the server that the client means to talk to.
+//! Relay between a client connection and its upstream connection to a name server or broker.
 //!
-//! What either sends goes to the other as it came, in its order: brokers know clients by their connections, and tell
-//! them things over them. Only these requests stop here: filters that consumers register, pulls that such a filter
-//! judges, and questions for brokers, whose answers name weir.
+//! Frames are forwarded unchanged and in order in both directions, because brokers identify clients by their
+//! connections and send requests over them. Three kinds of request are intercepted: filter registrations,
+//! pulls with a class filter, and route queries, whose responses must contain weir's addresses.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -35,71 +35,71 @@ use super::pull::Known;
 use super::remote::{Reading, Remote};
 use crate::outbox::{Closed, Outbox, Outgoing, outbox};
 
-/// The most classes that the consumers of one connection may name; more are not known by name.
+/// Maximum number of class filter subscriptions tracked per connection. Further ones are ignored.
 const MAX_NAMED: usize = 10_000;
 
-/// The longest name of a topic or group that brokers accept, in bytes.
+/// Maximum length in bytes of a topic or group name that brokers accept.
 const MAX_NAME: usize = 255;
 
-/// A request that stops here counts once more for each so many bytes that are kept of it.
+/// An intercepted request takes one extra permit for each this many bytes that it retains.
 const LARGE_REQUEST: usize = 1024;
 
-/// How many pulls of one connection may gather messages beyond what one answer of the broker holds.
+/// Maximum number of pulls per connection that may collect messages from more than one broker response.
 const MAX_GATHERING: usize = 10;
 
-/// How long a client may take for its last answers once its connection ends.
+/// Time allowed for writing the last responses when a connection ends.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
-/// Whom a client means to talk to.
+/// The server that a client wants to reach.
 #[derive(Clone)]
 pub(super) enum Counterpart {
-    /// A name server, whichever answers.
+    /// Any reachable name server.
     NameServer,
     /// A broker.
     Broker(Arc<Door>),
 }
 
-/// A request that is not passed on.
+/// A request that the gateway handles instead of forwarding it.
 enum Here {
-    /// A consumer registers its filter.
+    /// A filter registration.
     Register,
-    /// Where brokers are.
+    /// A route or cluster query.
     Route(RequestCode),
-    /// A pull that a filter judges, of this broker.
+    /// A filtered pull from this broker.
     Pull(Arc<Door>),
 }
 
-/// What the requests of one connection share.
+/// State shared by the requests of one connection.
 pub(super) struct Relay {
     pub(super) gateway: Arc<Gateway>,
-    /// The broker that the client talks to; `None` if that is a name server.
+    /// The proxy that the client connected to; `None` for a name server connection.
     pub(super) door: Option<Arc<Door>>,
-    /// Who answers what is passed on.
+    /// The connection to which requests are forwarded.
     pub(super) remote: Arc<Remote>,
-    /// The address at which the client reached us.
+    /// The local address that the client connected to.
     pub(super) local: SocketAddr,
-    /// As many permits as pulls may gather messages.
+    /// One permit per pull that may collect messages from several broker responses.
     pub(super) gathering: Semaphore,
-    /// Of what they gather from.
+    /// The last known state of the queues that this connection pulls from.
     pub(super) known: Known,
-    /// Ends what waits.
+    /// Cancelled when the connection ends, to wake pending requests.
     pub(super) gone: CancellationToken,
     /// When the client connected.
     pub(super) connected: Instant,
     id: u64,
     client: Outbox,
     from: SocketAddr,
-    /// By topic and group: the class that judges, as the client's heartbeats name it, and since when they do. Held for
-    /// moments.
+    /// The filter class that the client's heartbeats name, and the time when it first appeared, by topic and
+    /// group. Locked only briefly.
     named: Mutex<HashMap<(String, String), (ClassName, Instant)>>,
-    /// As many permits as there may be requests that stop here.
+    /// Limits the number of intercepted requests in progress.
     working: Arc<Semaphore>,
     requests: TaskTracker,
 }
 
-/// Serves one client to its end, or that of its counterpart.
+/// Serves a client until its connection or the upstream connection ends.
 pub(super) async fn run(
     socket: TcpStream,
     from: SocketAddr,
@@ -109,7 +109,7 @@ pub(super) async fn run(
 ) {
     let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
         Ok(local) => local,
-        Err(error) => return debug!(%error, "a connection was gone before it was served"),
+        Err(error) => return debug!(%error, "the connection closed before it could be served"),
     };
     let limits = &gateway.options.limits;
     let (reader, writer_half) = socket.into_split();
@@ -151,7 +151,7 @@ pub(super) async fn run(
     };
     if let Err(reason @ (Ended::Violation(_) | Ended::Stalled)) = &ended {
         gateway.options.metrics.protocol_errors.inc();
-        info!(%reason, "closed by us");
+        info!(%reason, "closing the connection");
     }
     relay.gone.cancel();
     gateway.filters.gone(relay.id);
@@ -199,7 +199,7 @@ impl Relay {
             {
                 let mut kept = bytes.len();
                 if let Here::Pull(_) = here {
-                    // It may wait for long.
+                    // The pull may wait a long time, so drop its body.
                     kept -= request.body.len();
                     request.body = Bytes::new();
                 }
@@ -211,18 +211,18 @@ impl Relay {
                 return Ok(());
             }
         }
-        debug!(idle = ?limits.idle, "closed by us: no whole frame came");
+        debug!(idle = ?limits.idle, "closing the idle connection: no complete frame received");
         Ok(())
     }
 
-    /// What is larger than any message is taken here, or nowhere.
+    /// Handles an oversized request. These are never forwarded.
     async fn take_large(self: &Arc<Self>, large: Large) {
         match large {
             Large::Filter(request, place) if self.door.is_some() => {
                 self.start(Here::Register, request, place);
             }
             Large::Filter(request, _) => {
-                let remark = "a name server takes no filter".to_owned();
+                let remark = "filters cannot be registered with a name server".to_owned();
                 let _gone = send(&self.client, &request, refused(&request, remark)).await;
             }
             Large::Refused(request, remark) => {
@@ -240,7 +240,8 @@ impl Relay {
         Ok(())
     }
 
-    /// What is not passed on. Of what is, it notes what has to be known here.
+    /// Returns how to handle a request locally, or `None` to forward it. Also records the filter classes
+    /// named in heartbeats.
     fn stops_here(&self, request: &Frame) -> Option<Here> {
         let code = RequestCode::of(request.code)?;
         let Some(door) = &self.door else {
@@ -263,9 +264,10 @@ impl Relay {
         }
     }
 
-    /// Consumers from 5.1.1 on send no class; what they say of themselves names it.
+    /// Records the filter classes named in a heartbeat. Consumers from 5.1.1 on upload no filter, so this is
+    /// the only source of the class name.
     fn heard(&self, request: &Frame) {
-        // What is wrong with it is for the broker to say.
+        // The broker reports malformed heartbeats.
         let Ok(heartbeat) = from_body::<Heartbeat>(&request.body) else { return };
         let mut before = self.named.lock();
         let mut named = HashMap::new();
@@ -285,7 +287,7 @@ impl Relay {
         *before = named;
     }
 
-    /// The class that the client's consumers name, and since when, if it has told.
+    /// Returns the filter class that the client's heartbeats name, and the time when it first appeared.
     pub(super) fn named(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
         let named = self.named.lock();
         if named.is_empty() {
@@ -302,7 +304,7 @@ impl Relay {
                 Here::Route(code) => relay.route(code, &request).await,
                 Here::Pull(door) => relay.pull(&door, &request).await,
             };
-            // Gone: then nobody wants to know.
+            // If the client has disconnected, the response is not needed.
             let _gone = send(&relay.client, &request, answer).await;
             // Held until now, so that a client that does not read cannot pile up responses.
             drop(permit);
@@ -327,21 +329,21 @@ impl Relay {
         match registered.await {
             Ok(Ok(is_in_force)) => request.response(ResponseCode::Success, remark(is_in_force)),
             Ok(Err(error)) => refused(request, error.to_string()),
-            Err(panicked) => refused(request, format!("it was given up: {panicked}")),
+            Err(panicked) => refused(request, format!("the request was aborted: {panicked}")),
         }
     }
 }
 
-/// The counterpart of a client, once it was reached.
+/// An established upstream connection.
 struct Reached {
     remote: Arc<Remote>,
     reading: Reading,
-    /// What the client sent last, and nobody has looked at.
+    /// The client's latest frame, which has not been processed yet.
     first: Option<Bytes>,
 }
 
-/// Connects to whom a client means to talk to. As long as that is away, what the client asks is refused: it would wait
-/// for half a minute otherwise. `None`: the client is gone.
+/// Connects to the upstream server. While it is unreachable, the client's requests are rejected, because the
+/// client would otherwise wait 30 seconds. Returns `None` if the client disconnects.
 async fn reach(gateway: &Gateway, to: &Counterpart, frames: &mut Frames, client: &Outbox) -> Option<Reached> {
     let mut first: Option<Bytes> = None;
     loop {
@@ -350,7 +352,7 @@ async fn reach(gateway: &Gateway, to: &Counterpart, frames: &mut Frames, client:
         }
         let request = first.and_then(|bytes| frames.read(&bytes)).filter(|frame| !frame.is_response());
         if let Some(request) = request {
-            let answer = refused(&request, "whom weir would pass it on to is away".to_owned());
+            let answer = refused(&request, "weir cannot reach the upstream name server or broker".to_owned());
             send(client, &request, answer).await.ok()?;
         }
         first =
@@ -359,23 +361,23 @@ async fn reach(gateway: &Gateway, to: &Counterpart, frames: &mut Frames, client:
     }
 }
 
-/// Sends the answer to a request, if it wants one.
+/// Sends the response to a request, unless the request is one-way.
 async fn send(client: &Outbox, request: &Frame, answer: Frame) -> Result<(), Closed> {
     if request.is_one_way() {
         return Ok(());
     }
     let mut head = BytesMut::new();
     if let Err(error) = encode_head(&answer, answer.body.len(), &mut head) {
-        info!(%error, "an answer is too large");
-        // A sentence fits.
+        info!(%error, "the response is too large");
+        // An error message always fits.
         let _written = encode_head(&refused(request, error.to_string()), 0, &mut head);
         return client.send(head.freeze()).await;
     }
     client.send(Outgoing { head: head.freeze(), body: answer.body }).await
 }
 
-/// What cannot be done is refused with this, whatever it is: clients look at nothing but whether it was done.
+/// Builds an error response. All errors use the same code, because clients only check for success.
 pub(super) fn refused(request: &Frame, remark: String) -> Frame {
-    debug!(request = request.code, remark, "refused");
+    debug!(request = request.code, remark, "request rejected");
     request.response(ResponseCode::SystemError, Some(remark))
 }

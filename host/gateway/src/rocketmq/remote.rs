@@ -1,4 +1,4 @@
-//! A connection to a name server or a broker: requests of weir's own go over it beside those that it passes on.
+//! Upstream connection to a name server or broker. It carries both forwarded frames and weir's own requests.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,28 +23,29 @@ use super::large::Ended;
 use crate::memory::{Memory, Share, attach};
 use crate::outbox::{Closed, Outbox, Outgoing, outbox};
 
-/// How long a server may take to be connected to. RocketMQ: `connectTimeoutMillis`.
+/// Connect timeout. RocketMQ: `connectTimeoutMillis`.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long it may take to send what was passed on before the end: clients commit their offsets last.
+/// Time allowed for writing forwarded frames after the connection ends. Clients commit their offsets last.
 const LAST_WORDS: Duration = Duration::from_secs(3);
 
-/// The largest response to a speculative pull that is kept. A broker's response with several messages is smaller.
+/// Maximum size of a speculative pull response that is retained. A broker response with several messages is
+/// smaller.
 const MAX_PREFETCH_BYTES: usize = 512 * 1024;
 
-/// A response that somebody waited for. As long as it is kept, the connection may have less room for others.
+/// A response to a pending request. It holds part of the connection's memory budget until it is dropped.
 pub(super) struct Response {
     pub(super) frame: Frame,
 }
 
-/// Whoever waits for a response.
+/// The entry of a pending request in the connection's table.
 struct Waiting {
     tell: oneshot::Sender<Response>,
     /// The response is dropped if it is large or memory is short.
     is_speculative: bool,
 }
 
-/// A request that was sent. Dropped, nobody waits for its response any more.
+/// A request that has been sent. Dropping it stops waiting for the response.
 pub(super) struct Asked<'a> {
     remote: &'a Remote,
     opaque: i32,
@@ -52,7 +53,7 @@ pub(super) struct Asked<'a> {
 }
 
 impl Asked<'_> {
-    /// Waits so long for its response.
+    /// Waits up to `response_timeout` for the response.
     pub(super) async fn response(mut self, patience: Duration) -> Result<Response, Unanswered> {
         let answered = async {
             tokio::select! {
@@ -71,12 +72,12 @@ impl Drop for Asked<'_> {
     }
 }
 
-/// Why there is no response.
+/// The reason why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unanswered {
-    #[error("its connection is closed")]
+    #[error("the connection is closed")]
     Gone,
-    #[error("it does not answer")]
+    #[error("timed out waiting for a response")]
     Late,
     #[error("the request is too large")]
     TooLarge,
@@ -94,31 +95,31 @@ impl From<EncodeError> for Unanswered {
     }
 }
 
-/// The sending end.
+/// The sending half of an upstream connection.
 pub(super) struct Remote {
-    /// Our own address.
+    /// The local address of the connection.
     pub(super) local: SocketAddr,
     outbox: Outbox,
-    /// Who waits for a response, by the number of the request. Held for moments.
+    /// Pending requests by request ID. Locked only briefly.
     asked: Mutex<HashMap<i32, Waiting>>,
-    /// Counts the requests that weir makes up itself.
+    /// Counter for the IDs of weir's own requests.
     own: AtomicI32,
-    /// Ends when the connection has.
+    /// Cancelled when the connection ends.
     gone: CancellationToken,
 }
 
-/// The receiving end.
+/// The receiving half of an upstream connection.
 pub(super) struct Reading {
     frames: Frames,
     remote: Arc<Remote>,
-    /// For responses to speculative requests.
+    /// Memory budget for responses to speculative requests.
     prefetch: Share,
 }
 
 impl Drop for Reading {
     fn drop(&mut self) {
         self.remote.gone.cancel();
-        // Whoever waits is told by that.
+        // Dropping the senders wakes the pending requests.
         self.remote.asked.lock().clear();
     }
 }
@@ -130,7 +131,7 @@ impl Remote {
         limits: &Limits,
         memory: &Memory,
     ) -> io::Result<(Arc<Self>, Reading)> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it cannot be connected to in time");
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "timed out while connecting");
         let socket = timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await.map_err(late)??;
         socket.set_nodelay(true)?;
         let local = socket.local_addr()?;
@@ -155,7 +156,8 @@ impl Remote {
                 () = cut => {}
             }
         });
-        // A server may send whatever its clients can decode. The ids of a batch make a header of megabytes.
+        // Accept any frame that a client could decode. The message IDs of a batch can make a header several
+        // megabytes long.
         let frame = limits.frame.max(MAX_FRAME);
         let sizes = weir_wire::rocketmq::Limits { frame, header: frame, ..Default::default() };
         let frames = Frames::new(reader, sizes, memory.responses.share());
@@ -163,20 +165,21 @@ impl Remote {
         Ok((remote, reading))
     }
 
-    /// The same for weir's own requests alone: whatever else the server sends is passed over.
+    /// Opens a connection for weir's own requests only. Any other frame from the server is discarded.
     pub(super) async fn alone(address: &str, limits: &Limits) -> io::Result<Own> {
-        // It has its own budgets, because clients that have exhausted theirs depend on it.
+        // Use separate budgets, because clients that have exhausted theirs depend on this connection.
         let (remote, mut reading) = Self::connect(address, limits, &limits.memory()).await?;
         let reads = tokio::spawn(async move { while let Ok(Some(_)) = reading.next().await {} });
         Ok(Own { remote, reads: reads.abort_handle() })
     }
 
-    /// Sends a frame as it is.
+    /// Forwards a frame unchanged.
     pub(super) async fn pass_on(&self, frame: Bytes) -> Result<(), Closed> {
         self.outbox.send(frame).await
     }
 
-    /// Sends a request and waits so long for its response. Its number must not be that of another one under way.
+    /// Sends a request and waits up to `response_timeout` for the response. The request ID must differ from
+    /// that of every pending request.
     pub(super) async fn ask(&self, request: &Frame, patience: Duration) -> Result<Response, Unanswered> {
         let sent = timeout(patience, self.send(request, false)).await.unwrap_or(Err(Unanswered::Late));
         sent?.response(patience).await
@@ -194,12 +197,12 @@ impl Remote {
         Ok(asked)
     }
 
-    /// A number for a request that weir makes up itself: clients use none below 0.
+    /// Returns an ID for one of weir's own requests. It is negative, because clients use no negative IDs.
     pub(super) fn own_number(&self) -> i32 {
         !(self.own.fetch_add(1, Ordering::Relaxed) & i32::MAX)
     }
 
-    /// Makes up a request, and waits so long for its response.
+    /// Builds and sends one of weir's own requests, and waits up to `response_timeout` for the response.
     pub(super) async fn request(
         &self,
         code: RequestCode,
@@ -215,13 +218,13 @@ impl Remote {
         self.gone.cancelled().await;
     }
 
-    /// Whether it has.
+    /// Returns whether the connection has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.gone.is_cancelled()
     }
 }
 
-/// A connection for weir's own requests. It ends when this is dropped.
+/// A connection for weir's own requests, closed on drop.
 pub(super) struct Own {
     pub(super) remote: Arc<Remote>,
     reads: AbortHandle,
@@ -234,14 +237,15 @@ impl Drop for Own {
 }
 
 impl Reading {
-    /// The next frame that nobody here waited for, as it came; `None` at the end.
+    /// Returns the next frame to forward to the client, or `None` at the end of the stream. Responses to
+    /// pending requests are routed to their callers.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Ended> {
         while let Some(raw) = self.frames.next().await? {
             let Some(mut frame) = self.frames.read(&raw.bytes).filter(Frame::is_response) else {
                 return Ok(Some(raw.into_bytes()));
             };
             let Some(waiting) = self.remote.asked.lock().remove(&frame.opaque) else {
-                // What was asked here concerns no client, though whoever asked has given up.
+                // A late response to one of weir's own requests must not reach the client.
                 if frame.opaque < 0 {
                     continue;
                 }
@@ -257,7 +261,7 @@ impl Reading {
             if let Some(reservation) = reservation {
                 frame.body = attach(frame.body, reservation);
             }
-            // The same.
+            // The caller may have stopped waiting.
             let _ = waiting.tell.send(Response { frame });
         }
         Ok(None)

@@ -1,5 +1,6 @@
-//! Where brokers are: what the name server says, with weir's doors in the place of the brokers. Clients then come to
-//! weir, and consumers with a class filter find it as their filter server, at the same address.
+//! Route rewriting: replaces the broker addresses in name server responses with weir's proxy addresses.
+//! Clients then connect to weir, and consumers with a class filter use the same address as their filter
+//! server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,15 +14,15 @@ use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 use super::Gateway;
 use super::relay::{Relay, refused};
 
-/// How long the name server may take. Clients wait for three seconds, or five.
+/// Timeout for a name server request. Clients wait three or five seconds.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Relay {
-    /// Answers where brokers are (105, 106).
+    /// Serves a topic route or cluster info request (codes 105 and 106).
     pub(super) async fn route(&self, code: RequestCode, request: &Frame) -> Frame {
         let response = match self.remote.ask(request, PATIENCE).await {
             Ok(response) => response.frame,
-            Err(unanswered) => return refused(request, format!("the name server: {unanswered}")),
+            Err(unanswered) => return refused(request, format!("the name server request failed: {unanswered}")),
         };
         if response.code != ResponseCode::Success.number() {
             return response;
@@ -34,7 +35,7 @@ impl Relay {
         };
         match body {
             Ok(body) => Frame { body: body.into(), ..response },
-            Err(error) => refused(request, format!("the name server's answer: {error}")),
+            Err(error) => refused(request, format!("invalid response from the name server: {error}")),
         }
     }
 
@@ -56,9 +57,9 @@ impl Relay {
 }
 
 impl Gateway {
-    /// Puts the doors to a broker in the place of its addresses, as a client can reach them that reached us at `local`;
-    /// gives them back. A broker without a door is left out: whoever talked to it directly would get what its filter
-    /// rejects.
+    /// Replaces a broker's addresses with its proxy addresses, as seen by a client that connected to `local`,
+    /// and returns them. An address without a proxy is omitted, because a client that connected to it
+    /// directly would bypass its filter.
     fn put_doors(self: &Arc<Self>, broker: &mut BrokerData, local: SocketAddr) -> Vec<String> {
         let addresses = std::mem::take(&mut broker.broker_addrs).into_iter();
         let doors: BTreeMap<i64, String> = addresses

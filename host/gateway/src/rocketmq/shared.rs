@@ -1,10 +1,12 @@
-//! What groups registered, in a folder that several instances share: one that is new has what consumers sent to the
-//! others, and consumers that send nothing are judged by the same filter wherever they pull.
+//! Shared filter registrations: a directory through which gateway instances exchange the filters that groups
+//! register. A new instance gets the filters that consumers uploaded to the others, and consumers that upload
+//! nothing get the same filter on every instance.
 //!
-//! A group on a topic has one file, which is written beside its place and renamed over it. Each instance writes what
-//! consumers register with it, and looks from time to time at what others wrote. Which version is in force is decided
-//! by each as ever, from what consumers send. So that all come to the same while members of a group send different ones, a
-//! file says whose place its version has taken, and is touched as long as consumers send it.
+//! Each group and topic has one file, which is replaced atomically by a rename. Each instance writes the
+//! registrations that it receives and polls for those of the others. It still chooses the active version
+//! itself, from what consumers upload. To make instances agree while members of a group upload different
+//! versions, a file lists the versions that its own superseded, and is touched for as long as consumers
+//! upload it.
 
 use std::collections::HashMap;
 use std::fs;
@@ -22,45 +24,45 @@ use weir_extension::digest_of;
 use weir_filter::GroupFilters;
 use weir_filter::groups::Upload;
 
-/// How often an instance looks at what others wrote.
+/// Interval between scans of the directory.
 pub(super) const LOOK: Duration = Duration::from_secs(5);
 
-/// A file is touched again after so long, if consumers still send what it holds, which they do every thirty seconds. What
-/// is not sent for more than a minute may be superseded no more.
+/// Minimum interval between touches of a file whose filter consumers still upload, which they do every 30
+/// seconds. A version stops superseding older ones once it has not been uploaded for over a minute.
 const TOUCH: Duration = Duration::from_secs(20);
 
-/// Whoever registers what lies in the folder; connections have higher numbers.
+/// Member ID for registrations loaded from the directory. Connection IDs are higher.
 const MEMBER: u64 = 0;
 
-/// A registration, as it lies in its file.
+/// A registration as stored in its file.
 #[derive(Clone, Serialize, Deserialize)]
 struct Stored {
     topic: String,
     group: String,
     class: String,
-    /// What its consumer sent, in base64.
+    /// The uploaded filter, in base64.
     body: String,
     /// See [`GroupFilters::before`].
     #[serde(default)]
     before: Vec<String>,
 }
 
-/// The folder.
+/// The shared registration directory.
 pub(super) struct Shared {
     folder: PathBuf,
-    /// What is known of its files, by their names. Held for moments.
+    /// The last known state of each file, by file name. Locked only briefly.
     files: Mutex<HashMap<String, Known>>,
 }
 
-/// When a file was written, and how large it is: if that changes, it is read again.
+/// Modification time and size of a file. The file is read again when either changes.
 type Stamp = (SystemTime, u64);
 
 #[derive(Clone)]
 struct Known {
     stamp: Stamp,
-    /// Of class and body.
+    /// Digest of the class and the body.
     digest: String,
-    /// Whose it is, if it was taken here.
+    /// The topic and group, if this instance accepted the registration.
     taken: Option<(String, String)>,
 }
 
@@ -69,7 +71,7 @@ impl Shared {
         Self { folder: folder.to_owned(), files: Mutex::default() }
     }
 
-    /// Puts what a consumer registered into the folder, or notes there that it still sends it. Blocks.
+    /// Writes a consumer's registration to the directory, or touches the file if it is unchanged. Blocks.
     pub(super) fn put(&self, upload: &Upload, filters: &GroupFilters) {
         let Upload { topic, group, class, body, .. } = upload;
         let (name, digest) = (name_of(topic, group), digest(class, body));
@@ -84,7 +86,8 @@ impl Shared {
                         known.stamp = touched;
                     }
                 }
-                Err(error) => warn!(topic, group, %error, "others do not know that a filter is still sent"),
+                Err(error) => warn!(topic, group, %error, "cannot touch the shared registration; other instances will not see that the filter \
+                     is still in use"),
             }
             return;
         }
@@ -100,17 +103,17 @@ impl Shared {
                 let taken = Some((stored.topic, stored.group));
                 self.files.lock().insert(name, Known { stamp, digest, taken });
             }
-            Err(error) => warn!(topic, group, %error, "what a group registered is not shared"),
+            Err(error) => warn!(topic, group, %error, "cannot write the group's filter registration to the shared directory"),
         }
     }
 
-    /// Touches a file, unless that was done lately, or others have written it or taken it away since.
+    /// Touches a file, unless it was touched recently or another instance has replaced or removed it.
     fn touch(&self, name: &str, known: Stamp) -> io::Result<Option<Stamp>> {
-        // In the future: another machine's clock.
+        // A time in the future comes from another machine's clock, and counts as due.
         if known.0.elapsed().is_ok_and(|since| since < TOUCH) {
             return Ok(None);
         }
-        // What is renamed over it meanwhile is not touched.
+        // Work on the open file, so that a concurrent replacement is not touched.
         let file = match fs::File::options().write(true).open(self.folder.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
@@ -131,16 +134,17 @@ impl Shared {
         stamp_of(&written.metadata()?)
     }
 
-    /// Registers what others wrote, and withdraws what they took away; what was taken away here goes from the folder.
-    /// Blocks.
+    /// Synchronises with the directory: registers filters that other instances wrote, unregisters those that
+    /// they removed, and deletes the files of filters that were removed here. Blocks.
     pub(super) fn look(&self, filters: &GroupFilters) {
-        // Before the folder is read: what is written meanwhile is not missing from it.
+        // Take the snapshot before listing the directory, so that a concurrently written file does not appear
+        // to be removed.
         let known = self.files.lock().clone();
         let mut there = match self.files_there() {
             Ok(there) => there,
             Err(error) => {
-                let folder = self.folder.display();
-                return warn!(%folder, %error, "what other instances registered is not known");
+                let directory = self.folder.display();
+                return warn!(%directory, %error, "cannot read the shared registration directory");
             }
         };
         for (name, known) in &known {
@@ -156,16 +160,17 @@ impl Shared {
             if is_there {
                 there.remove(name);
                 if let Err(error) = fs::remove_file(self.folder.join(name)) {
-                    warn!(name, %error, "other instances keep what was taken away here");
+                    warn!(name, %error, "cannot delete the shared registration of a removed filter; other instances will \
+                         keep the filter");
                 }
             } else if let Some((topic, group)) = &known.taken {
-                info!(topic, group, "another instance took a filter away");
+                info!(topic, group, "another instance removed a filter");
                 filters.withdraw(topic, group);
             }
         }
         for (name, stamp) in there {
             let known = self.register(&name, stamp, filters).unwrap_or_else(|reason| {
-                warn!(name, reason, "what another instance registered is not taken");
+                warn!(name, reason, "cannot load the filter registration of another instance");
                 Known { stamp, digest: String::new(), taken: None }
             });
             self.files.lock().insert(name, known);
@@ -177,13 +182,13 @@ impl Shared {
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            // Others are being written.
+            // Other files are temporary files still being written.
             if !name.ends_with(SUFFIX) {
                 continue;
             }
             match entry.metadata().and_then(|metadata| stamp_of(&metadata)) {
                 Ok(stamp) => drop(there.insert(name, stamp)),
-                // It has just been taken away.
+                // The file was just removed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -197,17 +202,18 @@ impl Shared {
         let body = BASE64_STANDARD.decode(&stored.body).map_err(|error| error.to_string())?;
         let Stored { topic, group, class, before, .. } = stored;
         let digest = digest(&class, &body);
-        let from = format!("shared folder {}", self.folder.display());
+        let from = format!("shared directory {}", self.folder.display());
         let upload = Upload { topic, group, class, body: body.into(), member: MEMBER, from, before };
         filters.register(&upload).map_err(|error| error.to_string())?;
         Ok(Known { stamp, digest, taken: Some((upload.topic, upload.group)) })
     }
 }
 
-/// What names of files end with.
+/// Suffix of registration files.
 const SUFFIX: &str = ".json";
 
-/// Topics and groups may have any characters, and be long.
+/// Returns the file name for a group and topic. It is a digest, because their names may be long and contain
+/// any character.
 fn name_of(topic: &str, group: &str) -> String {
     format!("{}{SUFFIX}", digest_of(format!("{topic}@{group}").as_bytes()))
 }
@@ -250,7 +256,7 @@ mod tests {
             assert!(self.sends(1, group, body));
         }
 
-        /// A member of a group sends a filter. Gives back whether that is in force.
+        /// Uploads a filter as a member of a group, and returns whether it is active.
         fn sends(&self, member: u64, group: &str, body: &'static str) -> bool {
             let [topic, group, class, from] = ["T", group, "demo.A", "a test"].map(str::to_owned);
             let upload = Upload { topic, group, class, body: body.into(), member, from, before: Vec::new() };
@@ -261,7 +267,7 @@ mod tests {
             is_in_force
         }
 
-        /// Whether a group has a filter of its own, after a look at the folder.
+        /// Synchronises with the directory and returns whether the group has its own filter.
         fn has(&self, group: &str) -> bool {
             self.shared.look(&self.filters);
             self.filters.has_own("T", group)
@@ -269,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_registers_or_takes_away_the_others_do() {
+    fn registrations_and_removals_propagate() {
         let folder = tempfile::tempdir().unwrap();
         let [one, other] = [&folder; 2].map(Instance::with);
         one.registers("G", "sql92:n > 1");
@@ -280,23 +286,23 @@ mod tests {
         assert!(!one.has("G"));
         assert!(!other.has("G") && other.has("H"));
         other.registers("G", "sql92:n > 1");
-        assert!(one.has("G"), "its consumers live");
+        assert!(one.has("G"), "a running consumer registers the filter again");
     }
 
     #[test]
-    fn instances_agree_on_which_version_came_last() {
+    fn instances_agree_on_latest_version() {
         let folder = tempfile::tempdir().unwrap();
         let one = Instance::with(&folder);
         assert!(one.sends(1, "G", "sql92:n > 1") && one.sends(2, "G", "sql92:n > 2"));
-        // One that starts while a deployment goes on.
+        // This instance starts during a rolling deployment.
         let other = Instance::with(&folder);
         assert!(other.has("G"));
-        assert!(!other.sends(3, "G", "sql92:n > 1"), "the successor is sent elsewhere");
+        assert!(!other.sends(3, "G", "sql92:n > 1"), "the successor was uploaded to another instance");
         assert!(other.sends(4, "G", "sql92:n > 2"));
     }
 
     #[test]
-    fn a_file_is_touched_as_long_as_consumers_send_what_it_holds() {
+    fn file_is_touched_while_consumers_upload_it() {
         let folder = tempfile::tempdir().unwrap();
         let one = Instance::with(&folder);
         one.registers("G", "sql92:n > 1");
@@ -304,7 +310,7 @@ mod tests {
         let written = || fs::metadata(&path).unwrap().modified().unwrap();
         let first = written();
         one.registers("G", "sql92:n > 1");
-        assert_eq!(written(), first, "it was written lately");
+        assert_eq!(written(), first, "a recently written file is not touched");
         let long_ago = first - 2 * TOUCH;
         fs::File::options().write(true).open(&path).unwrap().set_modified(long_ago).unwrap();
         assert!(one.has("G"));
@@ -313,13 +319,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_left_alone() {
+    fn unreadable_file_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let one = Instance::with(&folder);
         let path = folder.path().join(name_of("T", "G"));
         fs::write(&path, "{").unwrap();
         assert!(!one.has("G") && !one.has("G"));
-        assert_eq!(fs::read(&path).unwrap(), b"{", "it is not ours to delete");
+        assert_eq!(fs::read(&path).unwrap(), b"{", "an unreadable file must not be deleted");
         fs::remove_file(&path).unwrap();
         one.registers("G", "sql92:n > 1");
         assert!(Instance::with(&folder).has("G"));

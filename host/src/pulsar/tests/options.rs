@@ -1,4 +1,4 @@
-//! Fields of the lookup, producer and schema commands: each has an effect or is rejected.
+//! Tests that each field of the lookup, producer and schema commands either has an effect or is rejected.
 
 use weir_wire::pulsar::command::{CommandGetOrCreateSchema, CommandGetSchema, Schema, SchemaType};
 
@@ -7,12 +7,12 @@ use super::*;
 const NOT_ALLOWED: i32 = ServerError::NotAllowedError as i32;
 
 #[tokio::test]
-async fn options_that_cannot_be_honoured_are_rejected() {
+async fn unsupported_options_are_rejected() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     for (name, error) in [("", None), (" ", None), ("external", Some(NOT_ALLOWED))] {
         peer.send(CommandLookupTopic { advertised_listener_name: Some(name.into()), ..lookup("t", 1) }).await;
-        let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("no lookup") };
+        let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("expected a lookup response") };
         assert_eq!(answer.error, error, "{name:?}");
     }
     let unknown_values: [(Command, &str); 2] = [
@@ -56,7 +56,7 @@ async fn options_that_cannot_be_honoured_are_rejected() {
 }
 
 #[tokio::test]
-async fn an_initial_subscription_starts_at_the_earliest_message() {
+async fn initial_subscription_starts_at_earliest_message() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
@@ -70,18 +70,18 @@ async fn an_initial_subscription_starts_at_the_earliest_message() {
 }
 
 #[tokio::test]
-async fn every_schema_version_that_a_producer_gets_can_be_looked_up() {
+async fn every_producer_schema_version_can_be_looked_up() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     peer.producer("t", 1).await;
-    // Plain bytes stay plain bytes when the topic has a schema.
+    // The schema type `None` keeps its empty version even after the topic has a schema.
     for kind in [SchemaType::None, SchemaType::String, SchemaType::None] {
         let schema = Schema { schema_type: kind as i32, ..Schema::default() };
         peer.send(CommandGetOrCreateSchema { topic: "t".into(), schema, ..Default::default() }).await;
-        let Command::GetOrCreateSchemaResponse(given) = peer.command().await else { panic!("no version") };
+        let Command::GetOrCreateSchemaResponse(given) = peer.command().await else { panic!("expected a schema version") };
         let schema_version = given.schema_version;
         peer.send(CommandGetSchema { request_id: 2, topic: "t".into(), schema_version }).await;
-        let Command::GetSchemaResponse(found) = peer.command().await else { panic!("no schema") };
+        let Command::GetSchemaResponse(found) = peer.command().await else { panic!("expected a schema") };
         assert_eq!(found.schema.map(|schema| schema.schema_type), Some(kind as i32));
     }
 }

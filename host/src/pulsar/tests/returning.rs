@@ -1,4 +1,4 @@
-//! Consumers whose topic is deleted under them, and that come back.
+//! Tests of consumers that resubscribe after their topic is deleted.
 
 use weir_extension::TopicName;
 use weir_wire::pulsar::command::{CommandCloseConsumer, CommandUnsubscribe, InitialPosition};
@@ -7,7 +7,7 @@ use super::*;
 
 const TOPIC: &str = "persistent://public/default/x1";
 
-/// As C++ clients subscribe: whether the topic may come into being is not said.
+/// Builds a SUBSCRIBE as the C++ client sends it, without `force_topic_creation`.
 fn silent(consumer_id: u64, request_id: u64) -> CommandSubscribe {
     CommandSubscribe {
         subscription: format!("s{consumer_id}"),
@@ -34,23 +34,23 @@ impl Peer {
 }
 
 #[tokio::test]
-async fn a_consumer_that_comes_back_does_not_bring_its_topic_back() {
+async fn resubscribing_consumer_does_not_recreate_deleted_topic() {
     let host = Host::start(Limits::default()).await;
     let topic = TopicName::new(TOPIC).unwrap();
     let mut peer = host.greeted().await;
     peer.succeeds(silent(1, 10)).await;
     peer.succeeds(silent(2, 11)).await;
     host.broker.delete_topic(&topic, true).await.unwrap();
-    // Neither is told: each would come back. One gives it up.
+    // Neither consumer gets CLOSE_CONSUMER, since each would resubscribe. One unsubscribes.
     peer.succeeds(CommandUnsubscribe { consumer_id: 2, request_id: 14, ..Default::default() }).await;
     assert_eq!(host.broker.info(&topic), None);
-    // Who says that it may not be made is told so.
+    // A client that disables topic creation gets `TopicNotFound`.
     let asked = CommandSubscribe { force_topic_creation: Some(false), ..silent(3, 15) };
     peer.send(asked).await;
-    let Command::Error(error) = peer.command().await else { panic!("it was not refused") };
+    let Command::Error(error) = peer.command().await else { panic!("the request was not rejected") };
     assert_eq!((error.request_id, error.error), (15, ServerError::TopicNotFound as i32));
 
-    // What is sent to the next topic of the name before the consumer is there is not lost.
+    // Messages published to the recreated topic before the consumer resubscribes are not lost.
     let mut producer = host.greeted().await;
     producer.producer(TOPIC, 1).await;
     producer.publish(1, 0, &message(b"anew")).await;

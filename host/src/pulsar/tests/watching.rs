@@ -1,4 +1,4 @@
-//! Topic lists that are watched (PIP-145), and listings by the properties of rules.
+//! Tests of topic list watches (PIP-145), and of listings with properties from listing rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +69,7 @@ impl Peer {
         }
     }
 
-    /// Reads an update, and compares its hash with that of a listing by the same pattern.
+    /// Reads an update, asserts its new and deleted topics, and returns its hash.
     async fn told(&mut self, new: &[&str], deleted: &[&str]) -> String {
         let update = self.update().await;
         assert_eq!((update.new_topics, update.deleted_topics), (full(new), full(deleted)));
@@ -94,7 +94,7 @@ impl Peer {
 }
 
 #[tokio::test]
-async fn a_watcher_is_told_of_topics_that_come_and_go() {
+async fn watcher_receives_created_and_deleted_topics() {
     let host = Host::start(Limits::default()).await;
     host.create("orders", None, &[]).await;
     host.create("users", None, &[]).await;
@@ -109,20 +109,21 @@ async fn a_watcher_is_told_of_topics_that_come_and_go() {
     host.delete("orders").await;
     let hash = peer.told(&[], &["orders"]).await;
     assert_eq!(peer.list(PATTERN, &[]).await.1, hash);
-    // Made anew, with another number of partitions.
+    // Recreate the topic with a different number of partitions.
     host.delete("orders-p").await;
     peer.told(&[], &["orders-p-partition-0", "orders-p-partition-1"]).await;
     host.create("orders-p", None, &[]).await;
     let hash = peer.told(&["orders-p"], &[]).await;
 
-    // Who comes back with the hash is told nothing; the same id again is the same watch anew.
+    // A client that reconnects with the current hash gets no topics. Repeating a watcher ID restarts that
+    // watch.
     let mut again = host.greeted().await;
     let success = again.watches(watch(5, PATTERN, Some(&hash))).await;
     assert_eq!((success.topic, success.topics_hash), (vec![], hash));
     let success = peer.watches(watch(1, PATTERN, Some("00000000"))).await;
     assert_eq!(success.topic, full(&["orders-p"]));
 
-    // After its end nothing comes.
+    // A closed watch gets no updates.
     again.send(CommandWatchTopicListClose { request_id: 9, watcher_id: 5 }).await;
     assert!(matches!(again.command().await, Command::Success(success) if success.request_id == 9));
     host.create("orders-q", None, &[]).await;
@@ -131,7 +132,7 @@ async fn a_watcher_is_told_of_topics_that_come_and_go() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_refused_is_an_error_of_its_request_only() {
+async fn rejected_watch_fails_only_its_request() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.greeted().await;
     let long = format!("persistent://{}", "x".repeat(1001));
@@ -142,20 +143,20 @@ async fn a_watch_that_is_refused_is_an_error_of_its_request_only() {
     ];
     for (pattern, code, text) in cases {
         peer.send(watch(3, pattern, None)).await;
-        let Command::Error(error) = peer.command().await else { panic!("{pattern} was not refused") };
+        let Command::Error(error) = peer.command().await else { panic!("{pattern} was not rejected") };
         assert_eq!((error.request_id, error.error), (103, code as i32), "{pattern}");
         assert!(error.message.contains(text), "{}", error.message);
     }
     let bad = CommandWatchTopicList { namespace: "nonsense".into(), ..watch(3, PATTERN, None) };
     peer.send(bad).await;
     assert!(matches!(peer.command().await, Command::Error(error) if error.request_id == 103));
-    // Its id is free, and the connection works.
+    // The watcher ID is free and the connection still works.
     peer.list(PATTERN, &[]).await;
     peer.watches(watch(3, PATTERN, None)).await;
 }
 
 #[tokio::test]
-async fn a_client_without_properties_watches_again_after_a_reconnect() {
+async fn client_without_properties_resumes_watch_after_reconnect() {
     let host = Host::start(Limits::default()).await;
     host.create("orders", None, &[]).await;
     let mut peer = host.greeted().await;
@@ -165,7 +166,7 @@ async fn a_client_without_properties_watches_again_after_a_reconnect() {
 }
 
 #[tokio::test]
-async fn a_client_with_unknown_properties_gets_hints_until_it_has_listed() {
+async fn client_with_unknown_properties_gets_hints_until_it_lists() {
     let host = Host::start(Limits::default()).await;
     host.create("orders-hidden", None, &[("env", "test")]).await;
     let mut peer = host.connect().await;
@@ -191,7 +192,7 @@ async fn a_client_with_unknown_properties_gets_hints_until_it_has_listed() {
 }
 
 #[tokio::test]
-async fn a_pattern_for_one_name_can_be_watched() {
+async fn single_topic_pattern_can_be_watched() {
     let rule = Rule { properties: properties(&[("env", "prod")]), ..Rule::default() };
     let host = Host::start_with(Limits::default(), Config { rules: vec![rule], ..Config::default() }).await;
     for (version, topic, pattern) in [
@@ -210,7 +211,7 @@ async fn a_pattern_for_one_name_can_be_watched() {
 }
 
 #[tokio::test]
-async fn a_watch_shows_what_its_client_s_listing_showed() {
+async fn watch_uses_properties_of_client_listing() {
     let host = Host::start(Limits::default()).await;
     host.create("orders-a", None, &[("env", "prod")]).await;
     host.create("orders-b", None, &[("env", "test")]).await;
@@ -219,7 +220,7 @@ async fn a_watch_shows_what_its_client_s_listing_showed() {
     assert_eq!(listed, full(&["orders-a"]));
     let success = peer.watches(watch(1, PATTERN, None)).await;
     assert_eq!((success.topic, success.topics_hash), (listed, hash));
-    // Another connection of the same client is known by its machine and version.
+    // Another connection of the same client is recognised by its host and version.
     let mut other = host.greeted().await;
     assert_eq!(other.watches(watch(1, PATTERN, None)).await.topic, full(&["orders-a"]));
 
@@ -229,17 +230,17 @@ async fn a_watch_shows_what_its_client_s_listing_showed() {
     for peer in [&mut peer, &mut other] {
         peer.told(&["orders-b"], &[]).await;
     }
-    // Two consumers of one pattern with different properties: nobody knows whose watch it is.
+    // With two consumers of one pattern that have different properties, the watch is ambiguous.
     other.list(PATTERN, &[("env", "test")]).await;
     let mut third = host.greeted().await;
     third.send(watch(1, PATTERN, None)).await;
-    let Command::Error(error) = third.command().await else { panic!("it was not refused") };
+    let Command::Error(error) = third.command().await else { panic!("the watch was not rejected") };
     assert_eq!(error.error, ServerError::NotAllowedError as i32);
     assert!(error.message.contains("with different properties"), "{}", error.message);
 }
 
 #[tokio::test]
-async fn rules_give_properties_to_listings_and_watches_alike() {
+async fn rule_properties_apply_to_listings_and_watches() {
     let rule = Rule {
         client_version: Some("te".to_owned()),
         properties: properties(&[("env", "prod")]),
@@ -251,21 +252,21 @@ async fn rules_give_properties_to_listings_and_watches_alike() {
     host.create("orders-b", Some(1), &[("env", "test")]).await;
     let mut peer = host.connect().await;
     peer.send(connect()).await;
-    let Command::Connected(connected) = peer.command().await else { panic!("not greeted") };
+    let Command::Connected(connected) = peer.command().await else { panic!("expected CONNECTED") };
     let flags = connected.feature_flags.unwrap();
-    // Not offered; served all the same, as Pulsar does.
+    // Watches are not advertised but are still served, as in Pulsar.
     assert_eq!(flags.supports_topic_watchers, Some(false));
     let (listed, hash) = peer.list(PATTERN, &[]).await;
     assert_eq!(listed, full(&["orders-a-partition-0"]));
     let success = peer.watches(watch(1, PATTERN, None)).await;
     assert_eq!((success.topic, success.topics_hash), (listed, hash));
-    // What it says itself counts, and a Java client that looks for partitions finds them.
+    // The client's own properties take precedence, and a Java client's partition query finds the partitions.
     assert_eq!(peer.list(PATTERN, &[("env", "test")]).await.0, full(&["orders-b-partition-0"]));
     let quoted = r"^\Qpersistent://public/default/orders-b\E$";
     assert_eq!(peer.list(quoted, &[]).await.0, full(&["orders-b-partition-0"]));
 }
 
-/// Publishes one message by a connection of its own.
+/// Publishes one message on a new connection.
 async fn publish(host: &Host, topic: &str, payload: &[u8]) {
     publish_to(host, &format!("persistent://public/default/{topic}"), payload).await;
 }
@@ -278,7 +279,7 @@ async fn publish_to(host: &Host, topic: &str, payload: &[u8]) {
     assert!(matches!(answer, Command::SendReceipt(_)), "{answer:?}");
 }
 
-/// A listener, and what it is told of topics, in words.
+/// Returns a topic listener and a channel with its events as strings.
 fn listener() -> (TopicListener, UnboundedReceiver<String>) {
     let (tell, told) = unbounded_channel();
     let listener: TopicListener = Arc::new(move |event| {
@@ -294,15 +295,16 @@ fn listener() -> (TopicListener, UnboundedReceiver<String>) {
     (listener, told)
 }
 
-/// Receives one message, acknowledges it and gives its topic and payload.
+/// Receives and acknowledges one message, and returns its topic and payload.
 async fn received(consumer: &mut PatternConsumer) -> (String, String) {
-    let message = tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("no message came").unwrap();
+    let message = tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("timed out waiting for a message").unwrap();
     consumer.consumer().acknowledge(&message).await.unwrap();
     let topic = message.topic.rsplit('/').next().unwrap().to_owned();
     (topic, String::from_utf8(message.payload.to_vec()).unwrap())
 }
 
-/// What is told up to this event, while no message comes: a listener is told as messages are received.
+/// Collects events up to `last` and asserts that no message arrives. The listener is called only while the
+/// consumer is receiving.
 async fn told_until(
     consumer: &mut PatternConsumer,
     told: &mut UnboundedReceiver<String>,
@@ -311,9 +313,9 @@ async fn told_until(
     let mut events = Vec::new();
     while events.last().is_none_or(|event| event != last) {
         tokio::select! {
-            event = told.recv() => events.push(event.expect("the listener is there")),
-            received = consumer.receive() => panic!("nothing was sent, but {received:?}"),
-            () = tokio::time::sleep(PATIENCE) => panic!("{last} was not told, but {events:?}"),
+            event = told.recv() => events.push(event.expect("the listener is still registered")),
+            received = consumer.receive() => panic!("expected no message, got {received:?}"),
+            () = tokio::time::sleep(PATIENCE) => panic!("timed out waiting for {last}; got {events:?}"),
         }
     }
     events
@@ -345,7 +347,7 @@ async fn a_pattern_consumer_follows(watch: bool) {
     publish(&host, "orders-x2", b"1").await;
     assert_eq!(received(&mut consumer).await, ("orders-x2".to_owned(), "1".to_owned()));
 
-    // One that appears, and one that vanishes and comes back with other partitions.
+    // One topic appears. Another is deleted and recreated with different partitions.
     publish(&host, "orders-x3", b"2").await;
     assert_eq!(received(&mut consumer).await, ("orders-x3".to_owned(), "2".to_owned()));
     host.delete("orders-x1").await;
@@ -355,11 +357,11 @@ async fn a_pattern_consumer_follows(watch: bool) {
     host.create("orders-x1", Some(2), &[]).await;
     publish(&host, "orders-x1-partition-1", b"4").await;
     assert_eq!(received(&mut consumer).await, ("orders-x1-partition-1".to_owned(), "4".to_owned()));
-    // What comes by itself comes once.
+    // No message is delivered twice.
     let more = tokio::time::timeout(Duration::from_millis(200), consumer.receive()).await;
     assert!(more.is_err(), "{more:?}");
     events.extend(std::iter::from_fn(|| told.try_recv().ok()));
-    // Those that are there at first are subscribed side by side.
+    // The initial topics are subscribed concurrently.
     events[..2].sort();
     assert_eq!(events[..2], ["+orders-x1-partition-0", "+orders-x2"]);
     for event in ["+orders-x3", "-orders-x1-partition-0", "+orders-x1-partition-1"] {
@@ -370,29 +372,29 @@ async fn a_pattern_consumer_follows(watch: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pattern_consumer_follows_by_watch() {
+async fn pattern_consumer_tracks_topics_by_watch() {
     a_pattern_consumer_follows(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pattern_consumer_follows_by_asking() {
+async fn pattern_consumer_tracks_topics_by_polling() {
     a_pattern_consumer_follows(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn patterns_of_several_namespaces_overlap_and_lose_nothing() {
+async fn overlapping_patterns_across_namespaces_lose_no_messages() {
     let host = Host::start(Limits::default()).await;
     host.broker.create_namespace(&NamespaceName::new("public/other").unwrap()).await.unwrap();
     host.create("orders-a", None, &[]).await;
     let client =
         Client::connect(&format!("pulsar://{}", host.address), ClientOptions::default()).await.unwrap();
     let (listener, mut told) = listener();
-    // Exclusive, and from what comes next on, as is the default.
+    // Use the defaults: an Exclusive subscription that starts at the latest message.
     let options = PatternOptions { listener: Some(listener), ..PatternOptions::default() };
     let patterns = ["public/default/orders.*", "public/default/.*", "public/other/.*"].map(str::to_owned);
     let mut consumer = client.subscribe_patterns(&patterns, "all", options).await.unwrap();
     assert_eq!(consumer.consumer().topics().collect::<Vec<_>>(), full(&["orders-a"]));
-    // Topics come into being with their first messages, before anybody can have subscribed to them.
+    // The first messages auto-create the topics, before any consumer can subscribe.
     let mut expected = Vec::new();
     for topic in ["default/orders-b", "default/users", "other/orders"] {
         publish_to(&host, &format!("persistent://public/{topic}"), topic.as_bytes()).await;
@@ -406,7 +408,7 @@ async fn patterns_of_several_namespaces_overlap_and_lose_nothing() {
     expected.sort();
     assert_eq!(all, expected);
     let events: Vec<String> = std::iter::from_fn(|| told.try_recv().ok()).collect();
-    assert_eq!(events.len(), 4, "each was gained once, and none failed: {events:?}");
+    assert_eq!(events.len(), 4, "each topic was added once, and none failed: {events:?}");
     consumer.close().await.unwrap();
 }
 
@@ -426,7 +428,7 @@ async fn partitions_are_added_while_producing_and_consuming() {
     }
     let mut from = BTreeSet::new();
     for _ in 0..sent {
-        let message = tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("one is lost").unwrap();
+        let message = tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("a message was lost").unwrap();
         consumer.acknowledge(&message).await.unwrap();
         from.insert(message.id.partition);
     }
@@ -436,14 +438,14 @@ async fn partitions_are_added_while_producing_and_consuming() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_added_and_given_up_while_consuming() {
+async fn topics_are_added_and_removed_while_consuming() {
     let host = Host::start(Limits::default()).await;
     let client =
         Client::connect(&format!("pulsar://{}", host.address), ClientOptions::default()).await.unwrap();
     let options =
         ConsumerOptions { initial_position: InitialPosition::Earliest, ..ConsumerOptions::default() };
     let mut consumer = client.subscribe(&full(&["a"]), "s", options.clone()).await.unwrap();
-    // One that another consumer has fails by itself.
+    // Subscribing to a topic that another consumer holds fails without affecting the rest.
     let busy = client.subscribe(&full(&["busy"]), "s", options).await.unwrap();
     consumer.subscribe_topic(&full(&["busy"])[0]).await.unwrap_err();
     consumer.subscribe_topic(&full(&["b"])[0]).await.unwrap();
@@ -452,14 +454,14 @@ async fn topics_are_added_and_given_up_while_consuming() {
     publish(&host, "b", b"1").await;
     let first = tokio::time::timeout(PATIENCE, consumer.receive()).await.unwrap().unwrap();
     assert_eq!(&*first.topic, full(&["b"])[0]);
-    // Closed, its cursor stays; what was received is not acknowledged any more.
+    // Closing a topic keeps its cursor, but its received messages can no longer be acknowledged.
     consumer.close_topic(&full(&["b"])[0]).await.unwrap();
     let error = consumer.acknowledge(&first).await.unwrap_err();
     assert!(error.to_string().contains("is not subscribed"), "{error}");
     consumer.subscribe_topic(&full(&["b"])[0]).await.unwrap();
     let again = tokio::time::timeout(PATIENCE, consumer.receive()).await.unwrap().unwrap();
     assert_eq!(again.payload, first.payload);
-    // Unsubscribed, its cursor goes.
+    // Unsubscribing deletes the cursor.
     consumer.unsubscribe_topic(&full(&["b"])[0]).await.unwrap();
     let stats = host.broker.stats(&TopicName::new("b").unwrap()).await.unwrap();
     assert!(stats.subscriptions.is_empty(), "{stats:?}");
@@ -471,7 +473,7 @@ async fn topics_are_added_and_given_up_while_consuming() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_topic_s_messages_are_asked_for_again() {
+async fn redelivery_applies_to_one_topic_only() {
     let host = Host::start(Limits::default()).await;
     let client =
         Client::connect(&format!("pulsar://{}", host.address), ClientOptions::default()).await.unwrap();

@@ -1,4 +1,5 @@
-//! Saved subscriptions, with which consumers continue after a restart without waiting for their next heartbeat.
+//! Subscription persistence, which lets consumers continue after a restart without waiting for their next
+//! heartbeat.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,11 +13,11 @@ use super::{Group, Groups};
 use crate::rocketmq::Service;
 use crate::rocketmq::offsets::blocking;
 
-/// How often groups without members are looked for.
+/// Interval between checks for expired groups.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Groups {
-    /// Adds groups without members, as if their connections had been closed `now`.
+    /// Adds saved groups without members, as if their connections had closed at `now`.
     fn restore(&self, saved: Vec<(String, Vec<SubscriptionData>)>, now: Instant) {
         let mut state = self.state.lock();
         for (name, subscriptions) in saved {
@@ -45,12 +46,12 @@ impl Groups {
 }
 
 impl Service {
-    /// Reads the saved subscriptions. Without them consumers continue with their next heartbeat.
+    /// Loads the saved subscriptions. If that fails, consumers continue after their next heartbeat.
     pub(in crate::rocketmq) async fn restore_subscriptions(&self) {
         let queues = Arc::clone(&self.queues);
         match blocking(move || queues.saved_subscriptions()).await {
             Ok(saved) => self.groups.restore(saved, Instant::now()),
-            Err(refused) => warn!(reason = refused.remark, "the saved subscriptions cannot be read"),
+            Err(refused) => warn!(reason = refused.remark, "cannot load the saved subscriptions"),
         }
     }
 
@@ -61,11 +62,11 @@ impl Service {
         }
         let service = Arc::clone(self);
         if let Err(refused) = blocking(move || service.groups.save(&service.queues)).await {
-            warn!(reason = refused.remark, "subscriptions cannot be saved; trying again later");
+            warn!(reason = refused.remark, "cannot save subscriptions; retrying later");
         }
     }
 
-    /// Drops the subscriptions of deserted groups from time to time. Never returns.
+    /// Periodically drops the subscriptions of groups without members. Never returns.
     pub(in crate::rocketmq) async fn expire_subscriptions(self: &Arc<Self>) {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;

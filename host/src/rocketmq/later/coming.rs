@@ -1,7 +1,7 @@
-//! What waits comes out: the messages of one level, each when its time has come.
+//! Delay scheduler: releases the messages of one delay level when they are due.
 //!
-//! Messages are put where they belong in their order. What a filter is to be asked about again is judged beside the
-//! others: one that is slow holds up nobody else's messages.
+//! Messages are appended to their destination queues in order. Those that need another filter evaluation are
+//! evaluated concurrently, so that a slow one does not delay other messages.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -25,18 +25,19 @@ use super::super::groups::Subscription;
 use super::super::offsets::blocking;
 use super::{GROUP, Subscriber, TOPIC, anew, encoded, now, timed};
 
-/// How many messages, and bytes of them, are read at once.
+/// Maximum number of messages, and of bytes, per read.
 const CHUNK: usize = 256;
 const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
-/// How many messages of one level may be on their way out, and how many bytes of them before the last one.
+/// Maximum number of in-flight messages per level, and of their bytes. The last message may exceed the byte
+/// limit.
 const MAX_OUT: usize = 1_024;
 const MAX_OUT_BYTES: usize = 4 * 1024 * 1024;
 
-/// After a failure of the store.
+/// Pause after a storage failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Messages on their way out, in order: the offset and size of each, and the task that says whether it has arrived.
+/// In-flight messages in order: the offset and size of each, and the task that reports whether it was stored.
 #[derive(Default)]
 struct Out {
     messages: VecDeque<(u64, usize, JoinHandle<bool>)>,
@@ -53,11 +54,12 @@ impl Out {
         self.messages.len() >= MAX_OUT || self.bytes >= MAX_OUT_BYTES
     }
 
-    /// Waits until the first one has arrived, or was given up; for ever, if there is none.
+    /// Waits for the first message and returns whether it is finished, or `false` if shutdown interrupted it.
+    /// Never returns if there is no message.
     async fn first(&mut self) -> bool {
         let Some((_, size, task)) = self.messages.front_mut() else { return pending().await };
         let arrived = task.await.unwrap_or_else(|panicked| {
-            error!(%panicked, "a delayed message is lost");
+            error!(%panicked, "a delayed message was lost because its task panicked");
             true
         });
         if arrived {
@@ -68,7 +70,7 @@ impl Out {
     }
 }
 
-/// Waits for the messages of one level, and puts each where it belongs when its time has come.
+/// Runs the scheduler of one level: moves each message to its destination queue when it is due.
 pub(super) async fn come_out(service: Arc<Service>, waiting: Arc<Queue>, delay: Duration) {
     let stop = service.later.stop.clone();
     let delay = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
@@ -78,9 +80,9 @@ pub(super) async fn come_out(service: Arc<Service>, waiting: Arc<Queue>, delay: 
     let mut next = service.queues.offset(GROUP, &waiting).unwrap_or(0);
     let (mut read, mut out) = (VecDeque::new(), Out::default());
     let reached = |next: u64, out: &Out| {
-        let reached = out.messages.front().map_or(next, |(offset, ..)| *offset);
-        if let Err(error) = service.queues.commit(GROUP, &waiting, reached) {
-            warn!(%error, "what has come out is not written down");
+        let offset = out.messages.front().map_or(next, |(offset, ..)| *offset);
+        if let Err(error) = service.queues.commit(GROUP, &waiting, offset) {
+            warn!(%error, "cannot commit the offset of released delayed messages");
         }
     };
     loop {
@@ -116,13 +118,13 @@ pub(super) async fn come_out(service: Arc<Service>, waiting: Arc<Queue>, delay: 
             }
         }
     }
-    // Those that have arrived need not come again.
+    // Commit the finished messages, so that they are not released again after a restart.
     while !out.messages.is_empty() && out.first().await {}
     reached(next, &out);
 }
 
 impl Service {
-    /// Sends a message on its way. Its place behind those before it is taken when this returns.
+    /// Starts releasing a message. Its position after earlier messages is fixed when this returns.
     fn release(self: &Arc<Self>, entry: QueueEntry) -> JoinHandle<bool> {
         let (service, stop) = (Arc::clone(self), self.later.stop.clone());
         let message = Message::decode(&mut &entry.bytes[..]).ok();
@@ -130,7 +132,8 @@ impl Service {
         if let (Some(message), Some(next)) = (&message, timed::go_on(text, self.later.levels(), now())) {
             return match next {
                 timed::Next::Level(level) => {
-                    // There may have been fewer levels when it was sent, and nothing was since.
+                    // The delay topic may have fewer queues than there are levels now, if nothing has been
+                    // sent since the configuration changed.
                     let waiting = move |service: &Self, _: &Bytes| {
                         let topic = service.queues.topic(TOPIC)?;
                         topic.queue(level.min(topic.len()) - 1).cloned()
@@ -155,7 +158,7 @@ impl Service {
                         Err(refused) if refused.is_for_good() => {
                             error!(
                                 reason = refused.remark,
-                                "a delayed message is refused for good; it is passed over"
+                                "a delayed message was permanently rejected; skipping it"
                             );
                             return true;
                         }
@@ -172,7 +175,7 @@ impl Service {
         tokio::spawn(putting)
     }
 
-    /// Puts a message into the queue that it names. False: weir stops first.
+    /// Appends a message to the queue that it names. The future returns `false` if weir shuts down first.
     fn put(
         self: &Arc<Self>,
         message: &Bytes,
@@ -202,7 +205,7 @@ impl Service {
                 if !again(&error.into(), &stop).await {
                     return false;
                 }
-                // Its topic may have gone.
+                // The topic may have been deleted.
                 appending = queue_of(&service, &message).map(|queue| queue.append(vec![message.clone()]));
             }
             true
@@ -211,28 +214,28 @@ impl Service {
 
     fn queue_of(&self, message: &Bytes) -> Option<Arc<Queue>> {
         let message = Message::decode(&mut &message[..]);
-        let message = message.inspect_err(|error| error!(%error, "a delayed message cannot be read")).ok()?;
+        let message = message.inspect_err(|error| error!(%error, "cannot decode a delayed message")).ok()?;
         let topic = self.queues.topic(message.topic);
         let queue = topic.and_then(|topic| topic.queue(usize::try_from(message.queue_id).ok()?).cloned());
         if queue.is_none() {
-            info!(topic = message.topic, "a delayed message has no topic any more; it is dropped");
+            info!(topic = message.topic, "the topic of a delayed message no longer exists; dropping the message");
         }
         queue
     }
 
-    /// Asks a group's filter again; gives back the message as its group gets it, if it does now.
+    /// Evaluates a message again. If the filter accepts it, returns it encoded for the group's retry topic.
     async fn judge_again(self: &Arc<Self>, entry: QueueEntry) -> Result<Option<Bytes>, Refused> {
         let bytes = entry.bytes.clone();
         let message = Message::decode(&mut &bytes[..])?;
         let topic = properties::get(message.properties, JUDGED_IN).unwrap_or(message.topic);
         let group = message.topic.strip_prefix(RETRY).unwrap_or(message.topic);
         let named = self.groups.subscription(group, topic).ok().and_then(Subscription::class);
-        // Its consumers may be gone: then they have named it before.
+        // If the consumers have disconnected, use the class that was stored with the message.
         let marked = || ClassName::new(properties::get(message.properties, CLASS)?).ok();
         let named = named.or_else(marked);
         let of = Subscriber { group, topic, class: named.as_ref() };
         let Ok(chain) = self.filters.chain(topic, group, of.class) else {
-            // As the group's pulls, it waits until something judges.
+            // Like the group's pulls, the message waits until the group has a filter.
             return self.set_aside(group, vec![self.postpone(of, &bytes)?]).await.map(|()| None);
         };
         let judged = self.judged(Worker::judge_turn_again, chain, topic, vec![entry]).await?;
@@ -255,9 +258,9 @@ impl Service {
     }
 }
 
-/// Waits before something is tried again; false if weir stops.
+/// Waits before a retry. Returns `false` if weir shuts down.
 async fn again(refused: &Refused, stop: &CancellationToken) -> bool {
-    warn!(reason = refused.remark, "a delayed message cannot be stored; trying again");
+    warn!(reason = refused.remark, "cannot store a delayed message; retrying");
     tokio::select! {
         () = stop.cancelled() => false,
         () = tokio::time::sleep(FAILURE_PAUSE) => true,

@@ -1,8 +1,9 @@
-//! Messages that their senders want delivered at a time of their own, as 5.x clients can say it.
+//! Timer messages: messages with an arbitrary delivery time, which 5.x clients can set.
 //!
-//! They wait in the levels, one after the other: each time in the longest that ends in time. So one is written a few times (a
-//! day has twelve of the longest level), and comes at most as late as the shortest level is long, as with RocketMQ, whose
-//! timer ticks once a second. What it has come out of goes with the next ledger.
+//! Such a message passes through successive delay levels, each time the longest that ends before its delivery
+//! time. It is therefore written several times (twelve times per day at the longest level). It is late by at
+//! most the shortest level, as in RocketMQ, whose timer ticks once per second. The earlier copies are deleted
+//! with their ledgers.
 //!
 //! Source: RocketMQ `HookUtils.handleScheduleMessage`, `transformTimerMessage`.
 
@@ -13,27 +14,28 @@ use weir_wire::rocketmq::properties;
 
 use super::super::errors::{Fault, Refused};
 
-/// In seconds from now, in milliseconds from now, in milliseconds since 1970: the first that is there counts.
+/// Properties that set the delivery time: a delay in seconds, a delay in milliseconds, or milliseconds since
+/// the Unix epoch. The first one present applies.
 const WANTED: [&str; 3] = ["TIMER_DELAY_SEC", "TIMER_DELAY_MS", "TIMER_DELIVER_MS"];
 
-/// Takes back the message of that key, which is not served.
+/// Property that cancels the timer message with the given key. Not supported.
 const TAKE_BACK: &str = "TIMER_DEL_UNIQKEY";
 
-/// Of a message that waits: its time, in milliseconds since 1970.
+/// Property with the delivery time of a pending message, in milliseconds since the Unix epoch.
 pub(in super::super) const DUE: &str = "WEIR_DUE";
 
-/// The longest time. RocketMQ: `timerMaxDelaySec`.
+/// Maximum delay. RocketMQ: `timerMaxDelaySec`.
 const LONGEST: Duration = Duration::from_secs(3 * 24 * 3600);
 
-/// Whether a message says when it wants to be delivered.
+/// Returns whether a message specifies a delivery time.
 pub(in super::super) fn is_timed(text: &str) -> bool {
     WANTED.iter().any(|name| properties::get(text, name).is_some())
 }
 
-/// When a message that is sent `now` wants to be delivered; `None` if that is at once.
+/// Returns the delivery time of a message sent at `now`, or `None` for immediate delivery.
 ///
 /// # Errors
-/// When that is no time, or too far off.
+/// When the time is malformed or too far in the future.
 fn wanted(text: &str, now: i64) -> Result<Option<i64>, Refused> {
     let refuse = |remark: String| Err(Refused::new(Fault::Message, remark));
     let found = WANTED.iter().find_map(|name| Some((*name, properties::get(text, name)?)));
@@ -48,36 +50,37 @@ fn wanted(text: &str, now: i64) -> Result<Option<i64>, Refused> {
     };
     if u128::try_from(at.saturating_sub(now)).is_ok_and(|wait| wait > LONGEST.as_millis()) {
         let longest = humantime::format_duration(LONGEST);
-        return refuse(format!("{name} is {value}, which is later than in {longest}, the longest delay"));
+        return refuse(format!("{name} is {value}, which exceeds the maximum delay of {longest}"));
     }
     Ok(Some(at).filter(|at| *at > now))
 }
 
-/// The properties of a message that is sent `now`, and the level in which it waits first; 0 if it does not.
+/// Returns the properties of a message sent at `now` and its first delay level, or level 0 for immediate
+/// delivery.
 ///
 /// # Errors
-/// As [`wanted`]; when it is to take another one back.
+/// As for [`delivery_time`], and when the message cancels another one.
 pub(in super::super) fn begin(text: &str, levels: &[Duration], now: i64) -> Result<(String, usize), Refused> {
     if properties::get(text, TAKE_BACK).is_some() {
-        return Err(Refused::new(Fault::NotServed, "a message that waits for its time cannot be taken back"));
+        return Err(Refused::new(Fault::NotServed, "cancelling a timer message is not supported"));
     }
     Ok(match wanted(text, now)? {
         Some(at) => (with(text, DUE, &at.to_string()), level(levels, at - now)),
-        // Nobody else writes it.
+        // Only weir may set this property.
         None => (properties::without(text, DUE), 0),
     })
 }
 
-/// What becomes of a message that has come out of a level.
+/// The next step for a timer message whose level has elapsed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// It waits in another one.
+    /// Wait in another level.
     Level(usize),
-    /// It is delivered, with these properties.
+    /// Deliver the message with these properties.
     Deliver(String),
 }
 
-/// What becomes of a message that comes out `now`; `None` if it had no time of its own.
+/// Returns the next step for a message released at `now`, or `None` if it is not a timer message.
 pub(super) fn go_on(text: &str, levels: &[Duration], now: i64) -> Option<Next> {
     let due: i64 = properties::get(text, DUE)?.parse().ok()?;
     Some(match due.saturating_sub(now) {
@@ -86,7 +89,8 @@ pub(super) fn go_on(text: &str, levels: &[Duration], now: i64) -> Option<Next> {
     })
 }
 
-/// The longest level, from 1 on, that is over in so many milliseconds; the shortest, if none is.
+/// Returns the longest level (from 1) of at most `remaining` milliseconds, or the shortest level if there is
+/// none.
 fn level(levels: &[Duration], left: i64) -> usize {
     let all = || levels.iter().enumerate();
     let ends = |level: &Duration| u128::try_from(left).is_ok_and(|left| level.as_millis() <= left);
@@ -128,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_waits_in_levels_until_its_time_and_not_less() {
+    fn timer_message_passes_through_levels_and_is_never_early() {
         arrives("TIMER_DELAY_SEC", 5, 5_000, &[2]);
         arrives("TIMER_DELAY_MS", 6_500, 7_000, &[2, 1, 1]);
         arrives("TIMER_DELIVER_MS", NOW + 126_000, 126_000, &[3, 3, 2, 1]);
@@ -136,17 +140,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_or_says_nothing_does_not_wait() {
+    fn due_or_untimed_message_is_not_delayed() {
         for text in ["", "a\u{1}1\u{2}", "TIMER_DELAY_SEC\u{1}0\u{2}", "TIMER_DELIVER_MS\u{1}5\u{2}"] {
             assert_eq!(begin(text, &levels(), NOW).unwrap(), (text.to_owned(), 0));
         }
         let ours = "WEIR_DUE\u{1}9\u{2}";
-        assert_eq!(begin(ours, &levels(), NOW).unwrap(), (String::new(), 0), "not a client's to say");
+        assert_eq!(begin(ours, &levels(), NOW).unwrap(), (String::new(), 0), "a client cannot set this property");
         assert_eq!(go_on("a\u{1}1\u{2}", &levels(), NOW), None);
     }
 
     #[test]
-    fn no_time_and_one_too_far_off_are_refused() {
+    fn malformed_or_distant_time_is_rejected() {
         let refused = |text: &str| begin(text, &levels(), NOW).unwrap_err().remark;
         assert_eq!(
             refused("TIMER_DELAY_SEC\u{1}soon\u{2}"),
@@ -154,7 +158,7 @@ mod tests {
         );
         assert_eq!(
             refused("TIMER_DELAY_SEC\u{1}259201\u{2}"),
-            "TIMER_DELAY_SEC is 259201, which is later than in 3days, the longest delay"
+            "TIMER_DELAY_SEC is 259201, which exceeds the maximum delay of 3days"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Assembly of a pull response from stored messages and their fates.
+//! Assembly of a pull response from stored messages and their dispositions.
 
 use bytes::{BufMut, BytesMut};
 use weir_broker::queues::{Queue, QueueEntry};
@@ -15,16 +15,16 @@ use crate::rocketmq::errors::Refused;
 use crate::rocketmq::later::{DEAD, Subscriber};
 use crate::rocketmq::offsets::signed;
 
-/// What a look at a queue found.
+/// The result of scanning a queue.
 pub(in crate::rocketmq) struct Looked {
-    /// The messages that are wanted, as they are sent.
+    /// The accepted messages, in wire format.
     pub(super) body: BytesMut,
-    /// The memory of `body`; `None` while it is empty.
+    /// The reservation for `body`; `None` while it is empty.
     pub(super) reservation: Option<Reservation>,
     pub(in crate::rocketmq) messages: usize,
-    /// The offset behind the last one that was looked at.
+    /// The offset after the last scanned message.
     pub(in crate::rocketmq) next: u64,
-    /// Set if there may be more that nobody can judge now.
+    /// Set if further messages cannot be evaluated now.
     pub(in crate::rocketmq) held_up: Option<HeldUp>,
 }
 
@@ -33,7 +33,7 @@ impl Looked {
         Self { body: BytesMut::new(), reservation: None, messages: 0, next, held_up: None }
     }
 
-    /// Takes a message that is wanted; false if it does not fit any more.
+    /// Appends an accepted message. Returns `false` if it does not fit.
     fn take(&mut self, pull: &Pull, entry: &QueueEntry) -> bool {
         if self.messages > 0 && self.body.len() + entry.bytes.len() > pull.max_bytes {
             return false;
@@ -43,7 +43,7 @@ impl Looked {
         true
     }
 
-    /// Keeps as much of a reservation as the body has grown since it had `before` bytes.
+    /// Retains as much of a reservation as the body has grown since it had `before` bytes.
     fn keep(&mut self, mut reservation: Reservation, before: usize) {
         if self.body.len() == before {
             return;
@@ -57,17 +57,18 @@ impl Looked {
 }
 
 impl Pull {
-    /// Whether its client needs this message converted.
+    /// Returns whether this message must be converted for the client.
     pub(in crate::rocketmq) fn converts(&self, entry: &QueueEntry) -> bool {
         legacy::needs_conversion(&entry.bytes, self.version)
     }
 }
 
 impl Peer {
-    /// Takes what is wanted, puts aside what is not decided, and leaves the rest behind. Gives back whether the pull has
-    /// enough, or came to a message that has to stay where it is for a while.
+    /// Applies the dispositions in order: appends accepted messages, diverts rescheduled and failed ones, and
+    /// skips the rest. Returns whether the response is full or a message must stay in its queue for now.
     ///
-    /// `class` is the class that the consumer names. `reservation` is that of the read which gave the entries.
+    /// `class` is the filter class that the consumer names. `reservation` covers the read that returned the
+    /// entries.
     pub(in crate::rocketmq) async fn collect(
         &self,
         pull: &Pull,
@@ -87,7 +88,7 @@ impl Peer {
         let of = Subscriber { group: &pull.group, topic: &pull.topic, class };
         let (mut aside, mut is_over, before) = (Vec::new(), false, looked.body.len());
         for (entry, fate) in messages {
-            // With its offsets, by which its later verdicts are recorded.
+            // Include the offsets, under which later verdicts on the message are recorded.
             let placed = || {
                 let mut placed = BytesMut::new();
                 put(&pull.queue, &entry, &mut placed);
@@ -99,9 +100,9 @@ impl Peer {
                 Fate::Unreached => is_over = true,
                 Fate::Later(delay) => aside.push(service.put_off(of, &placed(), delay)?),
                 Fate::Broke(failure) => aside.push(service.withhold(of, &placed(), &failure)?),
-                // A gateway pulls for other groups, and must see every message.
+                // A gateway pulls for other groups and must see every message.
                 Fate::Unreadable(_) if of.group == GATEWAY_GROUP => is_over = !looked.take(pull, &entry),
-                // It is among the group's dead letters already.
+                // The message is already in the group's dead-letter queue.
                 Fate::Unreadable(_) if of.topic.strip_prefix(DEAD) == Some(of.group) => {}
                 Fate::Unreadable(reason) => aside.push(Service::dead_letter(of, &entry.bytes, &reason)?),
             }
@@ -113,14 +114,14 @@ impl Peer {
                 break;
             }
         }
-        // Before the client is told of an offset behind them.
+        // Store diverted messages before the client receives an offset past them.
         service.set_aside(&pull.group, aside).await?;
         looked.keep(reservation, before);
         Ok(is_over)
     }
 }
 
-/// Converts wanted messages for a client of this version, but only as many as one response can hold.
+/// Converts accepted messages for a client of this version, but only as many as one response can hold.
 fn convert(
     mut messages: Vec<(QueueEntry, Fate)>,
     version: i32,
@@ -140,8 +141,8 @@ fn convert(
             match legacy::convert(&entry.bytes, version, limit) {
                 Ok(converted) => entry.bytes = converted,
                 Err(error) => {
-                    *fate = Fate::Unreadable(format!("a client before 5.0 cannot read it: {error}").into());
-                    // Finding out may have cost as much as the largest body.
+                    *fate = Fate::Unreadable(format!("cannot convert the message for a client before 5.0: {error}").into());
+                    // The failed attempt may have cost as much as decompressing the largest allowed body.
                     bytes += limit;
                 }
             }
@@ -151,7 +152,7 @@ fn convert(
     messages
 }
 
-/// A stored message as it is sent: with its offsets, which were not known when it was stored.
+/// Appends a stored message in wire format, filling in the offsets that were unknown when it was stored.
 fn put(queue: &Queue, entry: &QueueEntry, body: &mut BytesMut) {
     let start = body.len();
     body.put_slice(&entry.bytes);

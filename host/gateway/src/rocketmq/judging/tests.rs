@@ -1,4 +1,4 @@
-//! A filter that does not come back from a call, and who waits for it.
+//! Tests for filters that hang and for corrupt messages.
 
 use bytes::BytesMut;
 use parking_lot::{Condvar, Mutex};
@@ -8,17 +8,17 @@ use weir_filter::{Binding, Bindings, FilterRef, GroupFilters, OnFailure, Origin,
 
 use super::*;
 
-/// Far more than anything here takes: a test that waits so long has failed.
+/// Generous timeout that only a failing test reaches.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What holds a filter until it is let go.
+/// Blocks a filter until it is opened.
 #[derive(Default)]
 struct Gate {
     is_open: Mutex<bool>,
     opened: Condvar,
 }
 
-/// Accepts everything, and is held by a payload of `hang`.
+/// Filter that accepts every message and blocks on the payload `hang`.
 struct Hangs(Arc<Gate>);
 
 impl MessageFilter for Hangs {
@@ -68,7 +68,7 @@ struct Setting {
 }
 
 impl Setting {
-    /// A group `G` on the topic `T` whose filter hangs.
+    /// Binds the hanging filter to groups `G` and `H` on topic `T`.
     fn new(on_failure: OnFailure) -> Self {
         let class = ClassName::new("test.Hangs").unwrap();
         let gate = Arc::new(Gate::default());
@@ -91,7 +91,7 @@ impl Setting {
         Self { gate, filters: GroupFilters::new(bindings, true), workers }
     }
 
-    /// What becomes of a message of a group; `None` if its filter cannot be asked.
+    /// Returns the disposition of a message for a group, or `None` if the filter cannot be called.
     async fn fate(&self, group: &str, body: &str) -> Option<Fate> {
         self.fate_of(group, stored(body)).await
     }
@@ -115,9 +115,9 @@ impl Setting {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_that_hangs_holds_one_thread_and_its_own_group() {
+async fn hung_filter_blocks_one_thread_and_only_its_group() {
     let setting = Setting::new(OnFailure::Withhold);
-    // Its consumer pulls again and again.
+    // The consumer pulls repeatedly.
     for _ in 0..40 {
         assert!(setting.fate("G", "hang").await.is_none());
     }
@@ -126,14 +126,14 @@ async fn a_filter_that_hangs_holds_one_thread_and_its_own_group() {
     setting.let_go();
     let deadline = Instant::now() + PATIENCE;
     while setting.fate("G", "hang").await.is_none() {
-        assert!(Instant::now() < deadline, "it is not asked again");
+        assert!(Instant::now() < deadline, "the filter was not called again after it returned");
         tokio::task::yield_now().await;
     }
 }
 
-/// Its client would drop it, and what came with it.
+/// The client would drop a corrupt message together with the rest of the response.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_message_is_passed_over_whatever_its_filter_says() {
+async fn corrupt_message_is_skipped_regardless_of_verdict() {
     let setting = Setting::new(OnFailure::Withhold);
     let mut damaged = stored("fine");
     let body = damaged.windows(4).position(|bytes| bytes == b"fine").unwrap();
@@ -145,7 +145,7 @@ async fn a_damaged_message_is_passed_over_whatever_its_filter_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_the_policy_to_deliver_messages_pass_a_filter_that_hangs() {
+async fn deliver_policy_bypasses_hung_filter() {
     let setting = Setting::new(OnFailure::Deliver);
     assert!(setting.fate("G", "hang").await.is_none());
     assert!(matches!(setting.fate("G", "hang").await, Some(Fate::Wanted)));

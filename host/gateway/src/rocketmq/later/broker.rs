@@ -1,5 +1,5 @@
-//! What a broker is asked for, for the sake of messages that wait there: to store them in another topic, to give them
-//! out again, and to let one instance alone do that.
+//! Broker requests for the retry queue: sending messages to another topic, pulling them, and locking the
+//! queue for one instance.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -19,35 +19,36 @@ use crate::rocketmq::doors::Door;
 use crate::rocketmq::marks::{self, GATEWAY_GROUP as GROUP, RETRY};
 use crate::rocketmq::remote::{Remote, Unanswered};
 
-/// Of a message that a filter is to be asked about again: whose filter.
+/// Property that names the group whose filter must evaluate the message again.
 pub(super) const FOR: &str = "WEIR_GROUP";
 
-/// How long the broker may take for a request that does not wait.
+/// Timeout for a broker request other than a long poll.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long a pull waits for what comes out.
+/// Long-poll timeout of a pull on the retry queue.
 const SUSPEND: Duration = Duration::from_secs(15);
 
-/// The most messages that are judged again at once.
+/// Maximum number of messages pulled from the retry queue at once.
 const MAX_OUT: i32 = 32;
 
-/// How often a dead letter came again, and may: the broker puts what came too often where the group's dead letters lie.
+/// Reconsume count and maximum that make the broker dead-letter a message, because the count exceeds the
+/// maximum.
 const TOO_OFTEN: (i32, i32) = (1, 0);
 
-/// Why the broker did not take a message.
+/// The reason why the broker did not store a message.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::rocketmq) enum NotTaken {
-    #[error("the broker: {0}")]
+    #[error("the broker request failed: {0}")]
     Unanswered(#[from] Unanswered),
-    #[error("the broker answered with {code}: {remark}")]
+    #[error("the broker responded with code {code}: {remark}")]
     Refused { code: i32, remark: String },
-    #[error("the message cannot be read: {0}")]
+    #[error("cannot decode the message: {0}")]
     Message(#[from] weir_wire::rocketmq::message::MessageError),
 }
 
 impl NotTaken {
-    /// Whether the message would be refused whenever it came: it is too large with what is written on it, or its group
-    /// is not there. Others may be taken later.
+    /// Returns whether a retry cannot succeed: the message is invalid or too large with its retry properties,
+    /// or its group does not exist.
     fn is_for_good(&self) -> bool {
         match self {
             Self::Unanswered(unanswered) => *unanswered == Unanswered::TooLarge,
@@ -65,7 +66,7 @@ fn waiting_topic() -> String {
 }
 
 impl Door {
-    /// Has a message wait for a level of delay, until its group's filter is asked again.
+    /// Sends a message to the retry queue with a delay level, for another evaluation by its group's filter.
     pub(super) async fn wait(
         &self,
         of: Subscriber<'_>,
@@ -82,7 +83,7 @@ impl Door {
         self.store(of, message, &waiting_topic(), text, (message.reconsume_times, i32::MAX)).await
     }
 
-    /// Puts a message where its group's dead letters lie.
+    /// Moves a message to its group's dead-letter queue.
     pub(super) async fn bury(
         &self,
         of: Subscriber<'_>,
@@ -90,13 +91,13 @@ impl Door {
         reason: &impl Display,
     ) -> Result<(), NotTaken> {
         let Subscriber { topic, group, .. } = of;
-        warn!(topic, group, %reason, "a message that its filter does not decide on is a dead letter");
+        warn!(topic, group, %reason, "dead-lettering a message on which the filter reached no verdict");
         let properties = marks::buried(&as_it_was(message.properties), reason);
         self.store(of, message, &format!("{RETRY}{group}"), properties, TOO_OFTEN).await
     }
 
-    /// Has the broker store a message in another topic. One that it never takes must not hold up those behind it: it is
-    /// a dead letter as it was sent, or, if it cannot be that either, passed over.
+    /// Stores a message in another topic. A permanently rejected message must not block later ones, so it is
+    /// dead-lettered with its original properties, or skipped if that is rejected too.
     pub(super) async fn store(
         &self,
         of: Subscriber<'_>,
@@ -110,18 +111,18 @@ impl Door {
             Err(reason) if reason.is_for_good() => reason,
             sent => return sent,
         };
-        error!(topic, group, to, %reason, "a message is refused for good; it is a dead letter");
+        error!(topic, group, to, %reason, "the broker permanently rejected a message; dead-lettering it");
         let properties = marks::unmarked(&as_it_was(message.properties));
         match self.send(message, &format!("{RETRY}{group}"), properties, TOO_OFTEN).await {
             Err(reason) if reason.is_for_good() => {
-                error!(topic, group, %reason, "a message cannot be a dead letter either; it is passed over");
+                error!(topic, group, %reason, "the broker also rejected the dead letter; skipping the message");
                 Ok(())
             }
             sent => sent,
         }
     }
 
-    /// Has the broker store a message in another topic; `times` is how often it came again, and may.
+    /// Sends a message to `topic`. `reconsume` is the reconsume count and its maximum.
     async fn send(
         &self,
         message: &Message<'_>,
@@ -148,13 +149,14 @@ impl Door {
         let remote = self.remote().ok_or(Unanswered::Gone)?;
         let response = ask(&remote, RequestCode::SendMessageV2, fields, body, PATIENCE).await?;
         match response.code {
-            // Stored; the others say that a copy of it is late.
+            // Stored. Codes 10 to 12 only report that flushing or replication is behind.
             0 | 10..=12 => Ok(()),
             code => Err(NotTaken::Refused { code, remark: response.remark.unwrap_or_default() }),
         }
     }
 
-    /// Whether this instance looks after what waits at the broker: it has to ask for it again within a minute.
+    /// Acquires or renews the lock on the broker's retry queue and returns whether this instance holds it.
+    /// The lock expires after a minute.
     pub(super) async fn is_ours(&self, remote: &Remote, client_id: &str) -> Result<bool, NotTaken> {
         let (topic, broker_name) = (waiting_topic(), self.broker.0.clone());
         let request = LockRequest {
@@ -168,19 +170,19 @@ impl Door {
         Ok(locked.is_ok_and(|response| !response.locked.is_empty()))
     }
 
-    /// Whether each member of a group gets all messages, as the broker knows from them.
+    /// Returns whether the group uses broadcasting, as its members reported to the broker.
     pub(in crate::rocketmq) async fn broadcasts(&self, group: &str) -> bool {
         let Some(remote) = self.remote() else { return false };
         let header = Group { consumer_group: group.to_owned() };
         let code = RequestCode::GetConsumerConnectionList;
         let response = ask(&remote, code, header.write(), Bytes::new(), PATIENCE).await;
-        // A broker that does not tell has no member there: then they share messages, as they do unless they say so.
+        // Without an answer, the group has no member at this broker. Assume clustering, which is the default.
         let told = response.ok().and_then(|response| from_body::<ConsumerConnection>(&response.body).ok());
         told.is_some_and(|told| told.message_model == MessageModel::Broadcasting)
     }
 }
 
-/// Without what brokers, and weir, write on a message that waits.
+/// Removes the properties that the broker and weir add to a message in the retry queue.
 pub(super) fn as_it_was(text: &str) -> String {
     let own = [FOR, properties::DELAY, properties::REAL_TOPIC, properties::REAL_QUEUE_ID];
     own.iter().fold(text.to_owned(), |text, name| properties::without(&text, name))
@@ -211,11 +213,11 @@ pub(super) async fn pull(remote: &Remote, at: i64) -> Result<Frame, Unanswered> 
         expression_type: Some("TAG".to_owned()),
         max_msg_bytes: None,
     };
-    // Brokers answer up to five seconds later than they are asked to.
+    // Brokers may respond up to five seconds after the requested long-poll timeout.
     ask(remote, RequestCode::PullMessage, fields.write(), Bytes::new(), SUSPEND + 2 * PATIENCE).await
 }
 
-/// How far the messages that wait were taken out.
+/// Returns the committed offset of the retry queue.
 pub(super) async fn reached(remote: &Remote) -> Result<i64, Unanswered> {
     let header = QueryConsumerOffset {
         consumer_group: GROUP.to_owned(),
@@ -225,7 +227,7 @@ pub(super) async fn reached(remote: &Remote) -> Result<i64, Unanswered> {
     };
     let response =
         ask(remote, RequestCode::QueryConsumerOffset, header.write(), Bytes::new(), PATIENCE).await?;
-    // None is there before the first one was taken out; the pull says where the queue begins.
+    // No offset exists before the first commit. The pull response then reports the start of the queue.
     Ok(Offset::read(&response.fields).map_or(0, |header| header.offset))
 }
 
@@ -245,12 +247,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_concerns_the_message_itself_is_for_good() {
+    fn only_message_specific_errors_are_permanent() {
         let refused = |code| NotTaken::Refused { code, remark: String::new() };
         for code in [13, 26] {
             assert!(refused(code).is_for_good(), "{code}");
         }
-        // Busy, stopping, without a disk, not to be written to at the moment.
+        // System error, busy, shutting down, no disk, or temporarily not writable.
         for code in [1, 2, 14, 16, 17] {
             assert!(!refused(code).is_for_good(), "{code}");
         }

@@ -34,7 +34,7 @@ fn bytes(frame: &Frame) -> Bytes {
     bytes.freeze()
 }
 
-/// Connects to a server that is given its end of the connection.
+/// Connects to a mock server, which receives the accepted socket.
 async fn connected<S: Future<Output = ()> + Send + 'static>(
     server: impl FnOnce(TcpStream) -> S + Send + 'static,
 ) -> (Arc<Remote>, Reading) {
@@ -44,7 +44,7 @@ async fn connected<S: Future<Output = ()> + Send + 'static>(
     Remote::connect(&address, &limits(), &limits().memory()).await.unwrap()
 }
 
-/// Reads so many requests off a socket.
+/// Reads `n` requests from a socket.
 async fn requests(socket: &mut TcpStream, n: usize) -> Vec<Frame> {
     let (mut buffer, mut found) = (BytesMut::new(), Vec::new());
     while found.len() < n {
@@ -57,15 +57,15 @@ async fn requests(socket: &mut TcpStream, n: usize) -> Vec<Frame> {
 }
 
 #[tokio::test]
-async fn responses_find_who_asked_and_the_rest_is_passed_on() {
+async fn routes_responses_to_callers_and_forwards_other_frames() {
     let said = request(7);
     let (remote, mut reading) = connected(|mut socket| async move {
         let asked = requests(&mut socket, 2).await;
-        // Something of its own first, and answers in the other order.
+        // Send a server-initiated request first, then the responses in reverse order.
         socket.write_all(&bytes(&request(7))).await.unwrap();
         for request in asked.iter().rev() {
             let response = request.response(weir_wire::rocketmq::ResponseCode::Success, None);
-            // Larger than what may be looked at: one at a time.
+            // Each response exceeds the memory budget, so only one is held at a time.
             let response = Frame { body: vec![0; 64 << 10].into(), ..response };
             socket.write_all(&bytes(&response)).await.unwrap();
         }
@@ -86,7 +86,7 @@ async fn responses_find_who_asked_and_the_rest_is_passed_on() {
 }
 
 #[tokio::test]
-async fn whoever_waits_is_told_of_the_end() {
+async fn pending_requests_fail_when_connection_closes() {
     let (remote, mut reading) =
         connected(|mut socket| async move { drop(requests(&mut socket, 1).await) }).await;
     let reads = tokio::spawn(async move { while let Ok(Some(_)) = reading.next().await {} });
@@ -97,10 +97,10 @@ async fn whoever_waits_is_told_of_the_end() {
 }
 
 #[tokio::test]
-async fn an_answer_may_be_too_late() {
+async fn request_times_out_without_response() {
     let (remote, _reading) =
         connected(|mut socket| async move { drop(requests(&mut socket, 2).await) }).await;
     let asked = remote.ask(&request(1), Duration::from_millis(10)).await;
     assert_eq!(asked.err(), Some(Unanswered::Late));
-    assert!(remote.asked.lock().is_empty(), "nobody waits any more");
+    assert!(remote.asked.lock().is_empty(), "the timed-out request is no longer pending");
 }
