@@ -1,4 +1,5 @@
-//! Key/value schemas: the layout of [`Kind::KeyValue`], in binary for clients and as JSON for the admin API.
+//! Key/value schemas: the layout of [`SchemaKind::KeyValue`], in binary for clients and as JSON for the admin
+//! API.
 //!
 //! Source: Pulsar `KeyValueSchemaInfo`, and responses of the Pulsar broker.
 

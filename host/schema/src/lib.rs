@@ -30,8 +30,8 @@ pub use rules::{Compatibility, SchemaError};
 pub struct Schema {
     /// The schema type.
     pub kind: Kind,
-    /// The definition, for types that have one. It is an Avro schema for [`SchemaType::Avro`],
-    /// [`SchemaType::Json`] and [`SchemaType::Protobuf`].
+    /// The definition, for types that have one. It is an Avro schema for [`SchemaKind::Avro`],
+    /// [`SchemaKind::Json`] and [`SchemaKind::Protobuf`].
     #[serde(with = "definition")]
     pub data: Vec<u8>,
     /// Properties that the client attached to the schema.

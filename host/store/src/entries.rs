@@ -125,8 +125,8 @@ pub trait EntryLog: Send + Sync {
     ///
     /// At most 128 MiB or 131,072 entries can be queued or in flight. Further appends are rejected with
     /// [`StoreError::Busy`]. In that case `done` is called before this returns, and thus before the callbacks
-    /// of earlier appends. Callers that need ordering must first reserve [`Room`](crate::Room) for their
-    /// appends, waiting if necessary.
+    /// of earlier appends. Callers that need ordering must first reserve capacity from the
+    /// [`WriteBudget`](crate::WriteBudget), waiting if necessary.
     ///
     /// `done` receives [`StoreError::Engine`] if the disk fails, for example because it is full. No
     /// acknowledged entry is lost, and appends resume when the disk recovers. The store retries automatically

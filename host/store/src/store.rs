@@ -93,7 +93,8 @@ pub enum StoreError {
         /// Their total size in bytes.
         bytes: usize,
     },
-    /// An earlier append in the same [`Series`](crate::Series) failed. This append was not stored.
+    /// An earlier append in the same [`AppendSequence`](crate::AppendSequence) failed. This append was not
+    /// stored.
     #[error("entry rejected because an earlier entry was not stored; the producer must reconnect")]
     AfterFailure,
     /// The topic was deleted.
@@ -272,7 +273,7 @@ impl Store {
     }
 
     /// Sets the rollover policy, effective from the next entry. The initial policy is
-    /// [`Rolling::BY_ENTRIES`].
+    /// [`RolloverPolicy::BY_ENTRIES`].
     pub fn set_rolling(&self, rolling: Rolling) {
         self.log.set_rolling(rolling);
     }

@@ -1,10 +1,11 @@
-//! Appends come first on a machine that others have much to do on.
+//! I/O throttle that gives appends priority over background work such as offloading.
 //!
-//! Each durable append waits for a processor, for the disk, and for a processor again; whoever keeps those busy makes the
-//! slowest hundredth take ten times as long. So whoever has much to do does it in small pieces, and no faster than
-//! [`BESIDE_BYTES`] a second. With nobody there he does not wait; nor where much is appended, or he would fall behind.
+//! Each durable append waits for a CPU, then the disk, then a CPU again. Background work that saturates them
+//! raises the p99 append latency tenfold. It therefore runs in small steps, at no more than
+//! [`THROTTLED_BYTES_PER_SECOND`]. It is not throttled when there are no appends, or when the append rate is
+//! so high that it would fall behind.
 //!
-//! The bench `archive` measures it; figures are in `docs/performance.md`.
+//! The `archive` benchmark measures this. Results are in `docs/performance.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,49 +13,52 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// What is done in a second beside appends, in bytes of entries: a tenth of what a processor does.
+/// Rate of background work while appends are active, in bytes of entries per second. This uses about a tenth
+/// of one CPU.
 const BESIDE_BYTES: u64 = 24 << 20;
 
-/// Whoever does less than so many times what is appended does not wait. Each byte is written, read back, and later read once
-/// more: so he does a third more than comes.
+/// Background work is not throttled while it processes less than this multiple of the appended bytes. Each
+/// byte is written, read back and later read once more, so this is a third more than is needed to keep up.
 const KEEPS_UP: u64 = 4;
 
-/// Where a piece takes long, others want the machine, too: it is left to them for so many times as long …
+/// A slow step indicates contention, so the pause after a step is at least this multiple of its duration.
 const REST: u32 = 9;
-/// … and no longer than that, however large a piece was.
+/// Upper limit on the pause, regardless of the size of the step.
 const LONGEST_REST: Duration = Duration::from_millis(100);
 
-/// A piece waits for the end of an append, behind which the next one may be a while; where they come so often.
+/// If appends arrive at least this often, a step waits up to this long for an append to finish, and then runs
+/// in the gap before the next one.
 const LONGEST_WAIT: Duration = Duration::from_millis(5);
 
-/// Behind a sync, those who have waited for it want the processors for so long.
+/// After a sync, the time for which the threads that waited for it need the CPUs.
 const ANSWERING: Duration = Duration::from_micros(50);
 
-/// Somebody appends if he did within this time.
+/// Appends count as active if one occurred within this window.
 const LATELY: Duration = Duration::from_secs(1);
 
-/// The first so many bytes give way whatever is appended meanwhile: too few to tell who falls behind.
+/// Background work stays throttled until it lags by this many bytes. A smaller lag does not show that it is
+/// falling behind.
 const FIRST_BYTES: u64 = 1 << 20;
 
-/// What is read or written at a time while somebody appends, and while nobody does.
+/// Size of one background read or write while appends are active, and while they are not.
 const SMALL_PIECE_BYTES: usize = 16 << 10;
 const LARGE_PIECE_BYTES: usize = 1 << 20;
 
-/// What is appended durably; said by the writer, asked by whoever else has much to do.
+/// Tracks durable appends. The writer updates it, and background work queries it.
 #[derive(Default)]
 pub(crate) struct Traffic {
     appended: Mutex<Appended>,
-    /// Told after each sync.
+    /// Notified after each sync.
     synced: Condvar,
-    /// Whether whoever was asked last gives way to it.
+    /// Whether the most recent background step was throttled.
     comes_first: AtomicBool,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Appended {
-    /// Bytes of entries so far.
+    /// Total size of the appended entries.
     bytes: u64,
-    /// When the last ones came.
+    /// Time of the last append.
     last: Option<Instant>,
 }
 
@@ -65,7 +69,7 @@ impl Appended {
 }
 
 impl Traffic {
-    /// So many bytes of entries were synced.
+    /// Records that `bytes` bytes of entries were synced.
     pub(crate) fn appended(&self, bytes: usize) {
         let mut appended = self.appended.lock();
         *appended = Appended { bytes: appended.bytes + bytes as u64, last: Some(Instant::now()) };
@@ -73,17 +77,18 @@ impl Traffic {
         self.synced.notify_all();
     }
 
-    /// Whether somebody appends.
+    /// Returns whether appends are active.
     pub(crate) fn is_there(&self) -> bool {
         self.so_far().is_lately()
     }
 
-    /// Whether those who have much to do wait, rather than fall behind.
+    /// Returns whether background work is currently being throttled in favour of appends.
     pub(crate) fn comes_first(&self) -> bool {
         self.comes_first.load(Ordering::Relaxed) && self.is_there()
     }
 
-    /// How many bytes to read or write at a time: many are faster, and whoever appends waits for all of them.
+    /// Returns the number of bytes to read or write at a time. Large steps are faster, but an append must
+    /// wait for a whole step.
     pub(crate) fn piece_bytes(&self) -> usize {
         if self.is_there() { SMALL_PIECE_BYTES } else { LARGE_PIECE_BYTES }
     }
@@ -92,35 +97,35 @@ impl Traffic {
         *self.appended.lock()
     }
 
-    /// For one piece of work that goes on beside.
+    /// Creates a pacer for one background job.
     pub(crate) fn turns(&self) -> Turns<'_> {
         Turns { traffic: self, did: 0, appended: self.so_far().bytes, begun: Instant::now() }
     }
 }
 
-/// The pieces in which work is done.
+/// Paces the steps of one background job.
 pub(crate) struct Turns<'a> {
     pub(crate) traffic: &'a Traffic,
-    /// Bytes of entries so far.
+    /// Bytes of entries that the job has processed.
     did: u64,
-    /// What had been appended when it was begun.
+    /// Total appended bytes when the job started.
     appended: u64,
-    /// When the piece of the moment was.
+    /// Start time of the current step.
     begun: Instant,
 }
 
 impl Turns<'_> {
-    /// Whether appends come first.
+    /// Returns whether the job must yield to appends.
     fn gives_way(&self) -> bool {
         self.traffic.is_there() && self.behind() <= FIRST_BYTES
     }
 
-    /// How many bytes more he should have done to keep up.
+    /// Returns the number of bytes by which the job lags behind the appends.
     fn behind(&self) -> u64 {
         ((self.traffic.so_far().bytes - self.appended) * KEEPS_UP).saturating_sub(self.did)
     }
 
-    /// Behind each piece, of so many bytes of entries: waits until it is time for the next one.
+    /// Records a step that processed `bytes` bytes of entries, and blocks until the next step may start.
     pub(crate) fn did(&mut self, bytes: u64) {
         self.did += bytes;
         let gives_way = self.gives_way();
@@ -128,7 +133,8 @@ impl Turns<'_> {
         if gives_way {
             let time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / BESIDE_BYTES);
             let took = self.begun.elapsed();
-            // Else a piece follows each append: after a rest, several would have to be done at once.
+            // With a larger lag, skip the pause and run one step after each append. A pause would force
+            // several steps in a row.
             if self.behind() <= FIRST_BYTES / 4 {
                 rest(time.saturating_sub(took).max(took * REST).min(LONGEST_REST));
             }
@@ -139,14 +145,14 @@ impl Turns<'_> {
                 rest(ANSWERING);
             }
         } else {
-            // Whoever waits for this processor gets it now, and not in a slice of time.
+            // Let a waiting thread have this CPU now instead of at the end of the time slice.
             thread::yield_now();
         }
         self.begun = Instant::now();
     }
 }
 
-/// Leaves everything alone for so long.
+/// Blocks the thread for `duration`.
 fn rest(time: Duration) {
     let until = Instant::now() + time;
     while let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
@@ -161,11 +167,11 @@ mod tests {
     const PIECE: u64 = 64 << 10;
 
     #[test]
-    fn work_goes_slowly_beside_few_appends() {
+    fn background_work_is_throttled_at_a_low_append_rate() {
         let traffic = Traffic::default();
         let mut turns = traffic.turns();
         turns.did(PIECE);
-        assert!(!traffic.comes_first(), "nobody is there");
+        assert!(!traffic.comes_first(), "there are no appends yet");
         traffic.appended(1000);
         let begun = Instant::now();
         (0..16).for_each(|_| turns.did(PIECE));
@@ -175,13 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn whoever_would_fall_behind_does_not_wait() {
+    fn background_work_is_not_throttled_when_it_lags() {
         let traffic = Traffic::default();
         let mut turns = traffic.turns();
         traffic.appended(10 << 20);
         turns.did(PIECE);
         assert!(!traffic.comes_first());
         turns.did = KEEPS_UP * (10 << 20);
-        assert!(turns.gives_way(), "he has caught up");
+        assert!(turns.gives_way(), "the job has caught up");
     }
 }

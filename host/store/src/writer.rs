@@ -1,10 +1,12 @@
-//! The writing thread: takes what is queued, gives positions, writes one batch, syncs once, answers.
+//! The writer thread, which performs group commits: it takes the queued appends, assigns positions, writes
+//! one batch, syncs once and runs the callbacks.
 //!
-//! What waits is in `writer/queue.rs`; where it goes in `writer/placing.rs`; what happens to ledgers between two groups in
-//! `writer/ledgers.rs`. `writer/bulk.rs` keeps a topic that gets much from holding up the others.
+//! `writer/queue.rs` holds the pending appends, `writer/assign_positions.rs` assigns their positions, and
+//! `writer/ledgers.rs` performs ledger operations between groups. `writer/bulk.rs` keeps a high-volume topic
+//! from delaying the others.
 //!
-//! While one group is being synced the next one gathers, so a slower disk makes larger groups instead of
-//! a longer queue: an append alone costs one fsync, a thousand at once cost one fsync too.
+//! The next group accumulates while the current one is synced, so a slower disk gives larger groups instead
+//! of a longer queue. A single append and a thousand concurrent appends both cost one fsync.
 
 mod bulk;
 mod ledgers;
@@ -33,10 +35,10 @@ use queue::Work;
 pub(crate) use queue::{Append, MAX_HELD_BYTES, MAX_HELD_ENTRIES, Queue};
 pub(crate) use syncer::Syncer;
 
-/// The topics deleted since the start, so that a late append makes no ghost. Eight bytes a deletion.
+/// Topics deleted since startup, so that a late append cannot recreate one. Uses eight bytes per deletion.
 pub(crate) type Deleted = RwLock<HashSet<TopicId>>;
 
-/// Where a group lies and how durable the journal is, or why it was not written.
+/// The group's positions and the journal's durability, or the error that prevented the write.
 type Committed = Result<(Placed, Durability), StoreError>;
 
 pub(crate) struct Writer {
@@ -47,12 +49,12 @@ pub(crate) struct Writer {
     pub(crate) floors: Arc<Floors>,
     pub(crate) tiers: Arc<Tiers>,
     pub(crate) placing: Placing,
-    /// Of the topics that took entries since the start.
+    /// Tails of the topics that have received entries since startup.
     pub(crate) tails: Tails,
 }
 
 impl Writer {
-    /// Works until the queue is closed and empty.
+    /// Runs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
         loop {
             match self.queue.next() {
@@ -78,14 +80,14 @@ impl Writer {
                 }
                 Work::Run(task) => task(&mut self),
                 Work::Sync => self.syncer.sync(),
-                // What became of it is logged there.
+                // The result is logged by the callee.
                 Work::Recover => drop(self.disk.take_entries()),
                 Work::Stop => return,
             }
         }
     }
 
-    /// Writes a group and answers each of it, in order. Gives back whether the journal was synced with it.
+    /// Writes a group and runs its callbacks in order. Returns whether the journal was synced.
     fn write(&mut self, appends: Vec<Append>, durability: Durability) -> bool {
         let begun = Instant::now();
         let committed = self.disk.take_entries().and_then(|()| {
@@ -97,14 +99,16 @@ impl Writer {
         self.settle(appends, durability, committed)
     }
 
-    /// Notes what has become of a group, and answers each of it, in order. Gives back whether the journal was synced with it.
+    /// Applies the result of a group commit and runs its callbacks in order. Returns whether the journal was
+    /// synced.
     fn settle(&mut self, appends: Vec<Append>, durability: Durability, committed: Committed) -> bool {
         let bytes = appends.iter().map(|append| append.bytes.len()).sum();
-        // Before anybody is answered: who gives back the room that he took for an entry finds that there is room.
+        // Release the queue capacity before the callbacks run, so that a caller that releases its write
+        // permit finds the capacity available.
         self.queue.give_back(appends.len(), bytes);
         match committed {
             Ok((Placed { tails, positions }, journal)) => {
-                // Who need not wait for the disk is not held up by others.
+                // Unsynced appends are not delayed by background work, so they do not count.
                 if durability == Durability::Machine {
                     self.queue.traffic.appended(bytes);
                 }
@@ -119,8 +123,8 @@ impl Writer {
             }
             Err(error) => {
                 for append in &appends {
-                    // What failed may be found again when the engine is reopened: these topics go on in
-                    // a new ledger, after whatever is there then.
+                    // The failed entries may reappear when the engine is reopened. These topics therefore
+                    // continue in a new ledger, after whatever is recovered.
                     self.tails.remove(&append.topic);
                     append.series.break_off();
                 }
@@ -142,9 +146,9 @@ impl Writer {
     }
 }
 
-/// Calls what the caller gave us. It must not panic; if it does, the others still get their answers.
+/// Runs an append callback. A panic in it is caught, so that the remaining callbacks still run.
 fn answer(done: Appended, result: Result<Position, StoreError>) {
     if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
-        tracing::error!("a callback of an append panicked");
+        tracing::error!("an append callback panicked");
     }
 }

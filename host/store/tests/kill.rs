@@ -1,8 +1,8 @@
-//! `kill -9` while appends are under way: what was acknowledged is there, in order, once.
+//! Crash test: after `kill -9` during appends, every acknowledged entry is present exactly once and in order.
 //!
-//! Run as a child of itself: the parent reads what the child says is acknowledged, kills it somewhere in
-//! the middle, opens the folder and compares; ten times on one folder, with appends that wait for the disk and with
-//! those that do not.
+//! The test runs itself as a child process. The parent reads the acknowledgements that the child prints,
+//! kills the child mid-run, opens the directory and compares. It does this ten times on one directory, with
+//! synced and unsynced appends.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -18,11 +18,12 @@ use weir_store::{CursorState, Options, Position, Store, StoredEntry, TopicId};
 
 const TOPICS: u64 = 3;
 const OPTIONS: Options = Options { max_entries_per_ledger: 100, sync_appends: true };
-/// How many appends of the child are under way at once.
+/// Number of concurrent appends in the child.
 const WINDOW: usize = 64;
-/// The acknowledgements after which the child is killed, one for each round.
+/// For each round, the number of acknowledgements after which the child is killed.
 const ROUNDS: [usize; 10] = [1, 1, 700, 700, 40, 40, 2_000, 2_000, 3, 3];
-/// Every other time so many appends in a row are for one topic, whose file gets them; else topics take turns.
+/// Length of a phase. Phases alternate between appending to one topic, which uses its ledger file, and
+/// round-robin over all topics.
 const IN_A_ROW: u64 = 300;
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -31,13 +32,14 @@ fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().collect();
     match arguments.get(1).map(String::as_str) {
         Some("append-until-killed") => append_until_killed(Path::new(&arguments[2]), arguments[3].parse()?),
-        // Test runners ask for a list.
+        // Test runners request a list of tests.
         Some("--list") => Ok(()),
         _ => acknowledged_appends_survive_a_kill(),
     }
 }
 
-/// The child. A line a fact: `sent is acknowledged at ledger:entry`, as numbers.
+/// The child process. It prints `a topic sequence ledger entry` for each acknowledged append and a `c` line
+/// for each cursor write.
 fn append_until_killed(folder: &Path, sync_appends: bool) -> Result<(), Failure> {
     let (store, _) = Store::open(folder, Options { sync_appends, ..OPTIONS })?;
     let (log, records) = (store.entries(), store.records());
@@ -63,7 +65,7 @@ fn append_until_killed(folder: &Path, sync_appends: bool) -> Result<(), Failure>
                 Ok(at) => writeln!(io::stdout(), "a {topic} {sent} {} {}", at.ledger, at.entry),
                 Err(_) => Err(io::ErrorKind::Other.into()),
             };
-            // The parent is gone, or an append failed: the test says so, there is nothing more to do.
+            // The parent is gone or an append failed. The parent reports that, so just stop.
             if told.is_err() {
                 stop.store(true, Ordering::SeqCst);
             }
@@ -101,7 +103,7 @@ fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
             assert_eq!(
                 numbers,
                 (0..entries.len() as u64).collect::<Vec<_>>(),
-                "in order, once, without gaps"
+                "entries are in order, without duplicates or gaps"
             );
             assert!(entries.is_sorted_by(|a, b| a.position < b.position));
             let at: HashMap<u64, Position> =
@@ -112,23 +114,23 @@ fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
             if let Some(told) = cursors.get(&topic) {
                 let kept = store.records().cursors(TopicId(topic))?;
                 let mark_delete = kept[0].1.mark_delete.ok_or("a cursor lost its position")?;
-                assert!(mark_delete.entry >= *told, "cursor of topic {topic} went back");
+                assert!(mark_delete.entry >= *told, "the cursor of topic {topic} moved backwards");
             }
         }
         writeln!(
             io::stdout(),
-            "round {round}: killed, {} appends acknowledged so far, all there; repaired: {:?}",
+            "round {round}: killed, all {} acknowledged appends present; repairs: {:?}",
             acknowledged.len(),
             recovered.repaired
         )?;
     }
-    assert!(folder.path().join("ledgers").read_dir()?.count() > 0, "nothing went into a file");
+    assert!(folder.path().join("ledgers").read_dir()?.count() > 0, "no entry was written to a ledger file");
     assert!(acknowledged.len() >= ROUNDS.iter().sum());
     Ok(())
 }
 
-/// Notes what the child says, kills it after `enough` acknowledgements, and notes what it had said until
-/// then. Returns the last turn of each topic's cursor.
+/// Records the child's output and kills the child after `kill_after` acknowledgements, then reads its
+/// remaining output. Returns the last iteration stored in each topic's cursor.
 fn watch(
     child: &mut Child,
     enough: usize,
@@ -140,11 +142,11 @@ fn watch(
     let mut said = BufReader::new(child.stdout.take().ok_or("no pipe")?);
     let mut line = String::new();
     while said.read_line(&mut line)? > 0 {
-        // The kill may cut the last line.
+        // The kill may truncate the last line.
         let Some(whole) = line.strip_suffix('\n') else { break };
-        let (kind, numbers) = whole.split_once(' ').ok_or("not a line of ours")?;
+        let (kind, numbers) = whole.split_once(' ').ok_or("malformed line")?;
         let numbers: Vec<u64> = numbers.split(' ').map(str::parse).collect::<Result<_, _>>()?;
-        let &[topic, sent, a, b] = &numbers[..] else { return Err("not four numbers".into()) };
+        let &[topic, sent, a, b] = &numbers[..] else { return Err("expected four numbers".into()) };
         match kind {
             "a" => {
                 acknowledged.insert((topic, sent), Position { ledger: a, entry: b });
@@ -160,7 +162,7 @@ fn watch(
         line.clear();
     }
     let status = child.wait()?;
-    assert!(killed, "the child ended by itself: {status}");
+    assert!(killed, "the child exited before it was killed: {status}");
     Ok(cursors)
 }
 

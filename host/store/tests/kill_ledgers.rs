@@ -1,7 +1,7 @@
-//! `kill -9` while ledgers roll and are deleted: what is kept is whole, what was deleted stays away, and what is
-//! said of each ledger is what is in it.
+//! Crash test: after `kill -9` during rollover and trimming, retained ledgers are complete, trimmed ledgers
+//! stay deleted, and each ledger's counts match its entries.
 //!
-//! Run as a child of itself, as `kill.rs` is; seven times on one folder.
+//! Like `kill.rs`, the test runs itself as a child process. It does this seven times on one directory.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -17,9 +17,9 @@ use weir_store::{Counts, Options, Position, Roll, Rolling, Store, TopicId};
 const TOPIC: TopicId = TopicId(1);
 const OPTIONS: Options = Options { max_entries_per_ledger: 20, sync_appends: true };
 const ROLLING: Rolling = Rolling { max_bytes: 3000, max_age: Duration::MAX, min_age: Duration::ZERO };
-/// Entries that are sent together.
+/// Number of entries that are sent together.
 const GROUP: u64 = 7;
-/// The lines of the child after which it is killed, one for each round.
+/// For each round, the number of output lines after which the child is killed.
 const ROUNDS: [usize; 7] = [1, 400, 30, 2_000, 2, 900, 121];
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -28,7 +28,7 @@ fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().collect();
     match arguments.get(1).map(String::as_str) {
         Some("work-until-killed") => work_until_killed(Path::new(&arguments[2])),
-        // Test runners ask for a list.
+        // Test runners request a list of tests.
         Some("--list") => Ok(()),
         _ => ledgers_survive_a_kill(),
     }
@@ -40,8 +40,8 @@ fn open(folder: &Path) -> Result<Store, Failure> {
     Ok(store)
 }
 
-/// The child. A line a fact: `a ledger entry bytes` is acknowledged, `t ledger` is about to be the first kept,
-/// `d ledger` is.
+/// The child process. It prints `a ledger entry bytes` for each acknowledged append, `t ledger` before it
+/// trims up to a ledger, and `d ledger` when that trim is done.
 fn work_until_killed(folder: &Path) -> Result<(), Failure> {
     let store = open(folder)?;
     let log = store.entries();
@@ -73,11 +73,11 @@ fn work_until_killed(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What the child has said so far.
+/// The events that the child has reported so far.
 #[derive(Default)]
 struct Told {
     acknowledged: BTreeMap<Position, u64>,
-    /// The first ledger that was certainly, and that was perhaps, to be kept.
+    /// The floors of the last completed trim and of the last started trim.
     deleted: u64,
     deleting: u64,
 }
@@ -94,22 +94,22 @@ fn ledgers_survive_a_kill() -> Result<(), Failure> {
         watch(&mut child, enough, &mut told)?;
         let store = open(folder.path())?;
         let ledgers = check(&store, &told)?;
-        // What was interrupted is finished, and nothing else changes.
+        // Finishing an interrupted trim must not change anything else.
         store.entries().trim(TOPIC, told.deleted, &|| true)?;
         assert_eq!(check(&store, &told)?, ledgers);
         writeln!(
             io::stdout(),
-            "round {round}: killed, {} acknowledged, {ledgers} ledgers, first kept {} or {}",
+            "round {round}: killed, {} acknowledged, {ledgers} ledgers, first retained {} or {}",
             told.acknowledged.len(),
             told.deleted,
             told.deleting
         )?;
     }
-    assert!(told.deleted > 0, "ledgers were deleted");
+    assert!(told.deleted > 0, "at least one ledger was trimmed");
     Ok(())
 }
 
-/// Compares what is there with what was said. Gives back how many ledgers there are.
+/// Compares the store with the child's reports. Returns the number of ledgers.
 fn check(store: &Store, told: &Told) -> Result<usize, Failure> {
     let log = store.entries();
     let start = Position { ledger: 0, entry: 0 };
@@ -118,11 +118,11 @@ fn check(store: &Store, told: &Told) -> Result<usize, Failure> {
         stored.insert(entry.position, entry.bytes.len() as u64);
     }
     let first = stored.keys().next().map_or(told.deleting, |first| first.ledger);
-    assert!(first >= told.deleted, "ledger {first} was deleted, {} is the first kept", told.deleted);
+    assert!(first >= told.deleted, "trimmed ledger {first} reappeared; the first retained ledger is {}", told.deleted);
     for (at, bytes) in &told.acknowledged {
         match stored.get(at) {
             Some(found) => assert_eq!(found, bytes, "{at:?}"),
-            None => assert!(at.ledger < told.deleting, "{at:?} was acknowledged, and is needed"),
+            None => assert!(at.ledger < told.deleting, "{at:?} was acknowledged and not trimmed, but is missing"),
         }
     }
     let ledgers = log.ledgers(TOPIC)?;
@@ -138,21 +138,21 @@ fn check(store: &Store, told: &Told) -> Result<usize, Failure> {
         }
         listed.entries += entries;
     }
-    assert_eq!(listed.entries, stored.len() as u64, "every entry lies in a ledger that is listed");
+    assert_eq!(listed.entries, stored.len() as u64, "every entry belongs to a listed ledger");
     assert_eq!(log.count_after(TOPIC, None)?.entries, stored.len() as u64);
     Ok(ledgers.len())
 }
 
-/// Notes what the child says, and kills it after `enough` lines.
+/// Records the child's output and kills the child after `kill_after` lines.
 fn watch(child: &mut Child, enough: usize, told: &mut Told) -> Result<(), Failure> {
     let mut said = BufReader::new(child.stdout.take().ok_or("no pipe")?);
     let (mut line, mut lines, mut killed) = (String::new(), 0, false);
     while said.read_line(&mut line)? > 0 {
-        // The kill may cut the last line.
+        // The kill may truncate the last line.
         let Some(whole) = line.strip_suffix('\n') else { break };
-        let (kind, numbers) = whole.split_once(' ').ok_or("not a line of ours")?;
+        let (kind, numbers) = whole.split_once(' ').ok_or("malformed line")?;
         let numbers: Vec<u64> = numbers.split(' ').map(str::parse).collect::<Result<_, _>>()?;
-        let &[ledger, entry, bytes] = &numbers[..] else { return Err("not three numbers".into()) };
+        let &[ledger, entry, bytes] = &numbers[..] else { return Err("expected three numbers".into()) };
         match kind {
             "a" => drop(told.acknowledged.insert(Position { ledger, entry }, bytes)),
             "t" => told.deleting = ledger,
@@ -166,6 +166,6 @@ fn watch(child: &mut Child, enough: usize, told: &mut Told) -> Result<(), Failur
         line.clear();
     }
     let status = child.wait()?;
-    assert!(killed, "the child ended by itself: {status}");
+    assert!(killed, "the child exited before it was killed: {status}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Decoding of text files: UTF-8 or UTF-16, with any byte order mark and any line ends.
+//! Text file decoding: UTF-8 or UTF-16, with any byte order mark and any line endings.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -10,23 +10,24 @@ const MAX_FILE_MIB: u64 = 64;
 
 pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// Why bytes are not text. The message never quotes them, since they may be a secret.
+/// The reason why input is not valid text. The message never quotes the input, which may be a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// Another encoding, such as Latin-1, or binary data.
+    /// The input has another encoding, such as Latin-1, or is binary data.
     #[error("line {line} is not valid UTF-8; save it as UTF-8")]
     NotUtf8 {
-        /// Counted from 1.
+        /// Line number, counted from 1.
         line: usize,
     },
-    /// Half a character or half a surrogate pair.
+    /// The input has an odd number of bytes or an unpaired surrogate.
     #[error("it starts as UTF-16 but is not valid UTF-16; save it as UTF-8")]
     InvalidUtf16,
-    /// An encoding that is recognised and not read.
+    /// The encoding is recognised but not supported.
     #[error("it is encoded as {0}; save it as UTF-8")]
     Unsupported(&'static str),
-    /// In a stream, a carriage return may also be part of a line.
-    #[error("its lines end with a carriage return (CR) alone; save it with LF or CRLF line ends")]
+    /// Lines end with a bare carriage return. In a stream, that cannot be distinguished from a carriage
+    /// return within a line.
+    #[error("its lines end with a carriage return (CR) alone; save it with LF or CRLF line endings")]
     CarriageReturns,
 }
 
@@ -36,16 +37,16 @@ impl From<TextError> for io::Error {
     }
 }
 
-/// An encoding that weir reads.
+/// A supported text encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     /// UTF-8 without a byte order mark.
     Utf8,
     /// UTF-8 with a byte order mark.
     MarkedUtf8,
-    /// What Windows PowerShell writes with `>`.
+    /// Little-endian UTF-16, which Windows PowerShell writes with `>`.
     Utf16Le,
-    /// UTF-16 with the high byte first.
+    /// Big-endian UTF-16.
     Utf16Be,
 }
 
@@ -53,7 +54,7 @@ impl Encoding {
     /// Detects the encoding from the first four bytes.
     ///
     /// # Errors
-    /// For UTF-32, and for UTF-16 without a byte order mark, which could also be binary data.
+    /// Fails for UTF-32, and for UTF-16 without a byte order mark, which could also be binary data.
     pub fn detect(bytes: &[u8]) -> Result<Self, TextError> {
         match bytes {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError::Unsupported("UTF-32")),
@@ -67,7 +68,7 @@ impl Encoding {
         }
     }
 
-    /// Decodes bytes that start on line `line`, and changes nothing else.
+    /// Decodes bytes without normalising them. `line` is the number of their first line, for error messages.
     pub(crate) fn decode(self, bytes: &[u8], line: usize) -> Result<Cow<'_, str>, TextError> {
         let unit = match self {
             Self::Utf16Le => u16::from_le_bytes,
@@ -85,10 +86,10 @@ impl Encoding {
     }
 }
 
-/// Returns the text without a byte order mark, and with LF for every line end.
+/// Decodes text, removing the byte order mark and converting all line endings to LF.
 ///
 /// # Errors
-/// When the bytes are neither UTF-8 nor UTF-16 with a byte order mark.
+/// Fails if the input is neither UTF-8 nor UTF-16 with a byte order mark.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     let text = Encoding::detect(bytes)?.decode(bytes, 1)?;
     if !text.starts_with(BYTE_ORDER_MARK) && !text.contains('\r') {
@@ -100,7 +101,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 /// Reads and [decodes](decode) a file or a pipe.
 ///
 /// # Errors
-/// When it cannot be read, is larger than 64 MiB, or is not text.
+/// Fails if it cannot be read, is larger than 64 MiB, or is not text.
 pub fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take((MAX_FILE_MIB << 20) + 1).read_to_end(&mut bytes)?;
@@ -117,7 +118,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 pub(crate) mod tests {
     use super::*;
 
-    /// The text in each encoding that is read.
+    /// Returns `text` in each supported encoding.
     pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
         let marked = format!("\u{feff}{text}");
         let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
@@ -125,7 +126,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_encoding_and_line_end_gives_the_same_text() {
+    fn all_encodings_and_line_endings_decode_to_the_same_text() {
         let text = "a = 'grüße 😀'\n\nb\n";
         for line_end in ["\n", "\r\n", "\r"] {
             for bytes in encodings(&text.replace('\n', line_end)) {
@@ -135,7 +136,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_error_names_the_encoding() {
+    fn errors_name_the_encoding() {
         for (bytes, expected) in [
             (&b"a\ngr\xfc\xdfe\n"[..], "line 2 is not valid UTF-8"),
             (b"a\0=\0b\0", "it is encoded as UTF-16 without a byte order mark"),
@@ -149,7 +150,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_endless_file_is_refused() {
+    fn endless_file_is_rejected() {
         assert_eq!(read(Path::new("/dev/zero")).unwrap_err().to_string(), "it is larger than 64 MiB");
     }
 

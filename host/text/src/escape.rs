@@ -1,10 +1,12 @@
-//! Escaping of characters that could start a line, command a terminal, or reorder or hide the text around them.
+//! Escaping of characters that could start a new line, control a terminal, or reorder or hide the surrounding
+//! text.
 
 use std::borrow::Cow;
 
-/// Whether this is a control character, a line or paragraph separator, a bidirectional control, or invisible.
+/// Returns whether `c` is a control character, a line or paragraph separator, a bidirectional control, or
+/// invisible.
 ///
-/// The zero-width joiner and non-joiner are not: emoji and several scripts need them.
+/// The zero-width joiner and non-joiner are excluded, because emoji and several scripts need them.
 #[must_use]
 pub fn needs_escape(c: char) -> bool {
     c.is_control()
@@ -14,15 +16,16 @@ pub fn needs_escape(c: char) -> bool {
         )
 }
 
-/// Returns the text as one printable line, with `\n`, `\t` or `\u{1b}` for each character that [needs it](needs_escape).
+/// Returns the text as one printable line, with `\n`, `\t` or `\u{1b}` for each character that [needs
+/// escaping](needs_escape).
 ///
-/// Escaping twice changes nothing.
+/// Escaping is idempotent.
 #[must_use]
 pub fn escape(text: &str) -> Cow<'_, str> {
     replace(text, needs_escape, |c| c.escape_default().to_string())
 }
 
-/// Returns equivalent JSON in which the characters that JSON itself leaves alone are escaped too.
+/// Returns equivalent JSON that also escapes the unsafe characters that JSON allows unescaped.
 #[must_use]
 pub fn escape_json(json: &str) -> Cow<'_, str> {
     // In valid JSON, the control characters below the space are white space between tokens.
@@ -45,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_becomes_one_printable_line() {
+    fn escaped_text_is_one_printable_line() {
         for (text, expected) in [
             ("grüße 注文 👩\u{200d}💻 DOMAIN\\user \"x\"", "grüße 注文 👩\u{200d}💻 DOMAIN\\user \"x\""),
             ("a\r\nb\tc\0", r"a\r\nb\tc\u{0}"),
@@ -59,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_value() {
+    fn escaped_json_has_the_same_value() {
         let names = ["a\n\u{1b}\u{7f}\u{9b}\\\u{202e}ü"];
         let json = serde_json::to_string_pretty(&names).unwrap();
         let escaped = escape_json(&json);

@@ -1,13 +1,14 @@
-//! JSON as people save it, and numbers that keep their digits.
+//! Parsing of user-written JSON files, without loss of integer precision.
 
 use serde::de::{DeserializeOwned, Error as _};
 
 use crate::decode;
 
-/// Parses a document in any encoding that `decode` reads.
+/// Parses a document in any encoding that `decode` supports.
 ///
 /// # Errors
-/// When it is not text or not a `T`, or holds an integer beyond 64 bits, which would be rounded.
+/// Fails if the input is not text, does not match `T`, or contains an integer beyond 64 bits, which would be
+/// rounded.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     let text = decode(bytes).map_err(serde_json::Error::custom)?;
     let value = serde_json::from_str(&text).map_err(|error| match hint(&text, &error) {
@@ -28,16 +29,16 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     }
 }
 
-/// Names the cause of a syntax error, if it is a common one that the parser only locates.
+/// Returns a hint for common syntax errors, for which the parser reports only the location.
 #[must_use]
 pub fn hint(json: &str, error: &serde_json::Error) -> Option<&'static str> {
     let line = json.lines().nth(error.line().checked_sub(1)?).filter(|_| error.is_syntax())?;
     let rest = &line[line.floor_char_boundary(error.column().saturating_sub(1))..];
     let hints: [(&[&str], _); 5] = [
-        (&["//", "/*", "#"], "JSON has no comments"),
+        (&["//", "/*", "#"], "JSON does not allow comments"),
         (&["```"], "remove the Markdown code fence"),
         (&["'", "“", "”", "„"], "JSON strings need plain double quotes"),
-        (&["NaN", "Infinity"], "JSON has no NaN or Infinity"),
+        (&["NaN", "Infinity"], "JSON does not allow NaN or Infinity"),
         (&["\u{a0}"], "this is a no-break space"),
     ];
     hints
@@ -52,7 +53,7 @@ pub fn compact(json: &str) -> String {
     tokens(json).collect()
 }
 
-/// The strings, numbers, literals and punctuation of valid JSON, as they are written.
+/// Splits valid JSON into its strings, numbers, literals and punctuation, exactly as written.
 fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     let ends_word = |c: char| c.is_ascii_whitespace() || "{}[]:,".contains(c);
     std::iter::from_fn(move || {
@@ -86,7 +87,7 @@ mod tests {
         "{ \"b\\\\\": [1.10, -2E+3, true],\r\n\t\"a\": \"x \\\" 99999999999999999999 ü\" }\n";
 
     #[test]
-    fn every_encoding_gives_the_same_value() {
+    fn all_encodings_parse_to_the_same_value() {
         let expected = json!({ "b\\": [1.1, -2000.0, true], "a": "x \" 99999999999999999999 ü" });
         for bytes in encodings(SAMPLE) {
             assert_eq!(from_slice::<Value>(&bytes).unwrap(), expected);
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_integer_is_exact_or_refused() {
+    fn integers_beyond_64_bits_are_rejected() {
         let limits = from_slice::<Value>(b"[18446744073709551615, -9223372036854775808]").unwrap();
         assert_eq!(limits, json!([u64::MAX, i64::MIN]));
         for integer in ["18446744073709551616", "-9223372036854775809"] {
@@ -104,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_a_common_cause() {
+    fn errors_include_hints_for_common_mistakes() {
         for (text, expected) in [
-            ("{\n  // why\n}", "at line 2 column 3: JSON has no comments"),
+            ("{\n  // why\n}", "at line 2 column 3: JSON does not allow comments"),
             ("```json\n{}\n```", "remove the Markdown code fence"),
             ("{'a': 1}", "JSON strings need plain double quotes"),
             ("{“a”: 1}", "JSON strings need plain double quotes"),
-            ("{\"ü\": NaN}", "JSON has no NaN or Infinity"),
+            ("{\"ü\": NaN}", "JSON does not allow NaN or Infinity"),
             ("{\"a\":\u{a0}1}", "this is a no-break space"),
         ] {
             let error = from_slice::<Value>(text.as_bytes()).unwrap_err().to_string();
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn compacting_keeps_digits_order_and_strings() {
+    fn compact_preserves_digits_order_and_strings() {
         assert_eq!(compact(SAMPLE), r#"{"b\\":[1.10,-2E+3,true],"a":"x \" 99999999999999999999 ü"}"#);
     }
 

@@ -1,11 +1,12 @@
-//! Users' text: reading it however an editor saved it, and printing it so that it stays text.
+//! Handling of user-supplied text: decoding it regardless of how an editor saved it, and escaping it for safe
+//! output.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `decode` | encodings, byte order marks and line ends of a whole file |
-//! | `lines` | the same for a stream, line by line |
+//! | `decode` | Encodings, byte order marks and line endings of whole files |
+//! | `lines` | Line-by-line decoding of streams |
 //! | [`json`] | JSON documents and their numbers |
-//! | `escape` | characters that a terminal or a log viewer would act on |
+//! | `escape` | Escaping of characters that a terminal or log viewer would interpret |
 
 mod decode;
 mod escape;

@@ -1,22 +1,22 @@
-//! Lines of a stream, each available as soon as it has arrived.
+//! Line reader for streams. Each line is returned as soon as it has arrived.
 
 use std::io::{self, BufRead};
 
 use crate::decode::{BYTE_ORDER_MARK, Encoding, TextError};
 
-/// An iterator over lines without their LF or CRLF, in any encoding that `decode` reads.
+/// An iterator over lines without their LF or CRLF, in any encoding that `decode` supports.
 ///
-/// A byte order mark is removed from every line, because concatenated files have one each.
+/// A byte order mark is removed from every line, because each of several concatenated files can have one.
 #[derive(Debug)]
 pub struct Lines<R> {
     input: R,
-    /// Known after the first line.
+    /// Detected from the first line.
     encoding: Option<Encoding>,
     count: usize,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Reads nothing yet.
+    /// Creates the iterator without reading any input.
     pub fn new(input: R) -> Self {
         Self { input, encoding: None, count: 0 }
     }
@@ -50,7 +50,8 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(line.to_owned()))
     }
 
-    /// Reads on to the end of the line: in UTF-16 the byte of a line feed also occurs in other characters.
+    /// Reads on to the end of the line, because in UTF-16 the line feed byte also occurs within other
+    /// characters.
     fn complete_utf16(&mut self, bytes: &mut Vec<u8>, line_feed: [u8; 2]) -> io::Result<()> {
         while !(bytes.len().is_multiple_of(2) && bytes.ends_with(&line_feed)) {
             let Some(&byte) = self.input.fill_buf()?.first() else { break };
@@ -82,14 +83,14 @@ mod tests {
     }
 
     #[test]
-    fn every_encoding_gives_the_same_lines() {
+    fn all_encodings_yield_the_same_lines() {
         for (text, expected) in [
             ("", &[][..]),
             ("a\nb", &["a", "b"]),
             ("a\r\n\r\nb\r\n", &["a", "", "b"]),
             ("\na\n\u{feff}b\n", &["", "a", "b"]),
             ("a\rb\n", &["a\rb"]),
-            // Each has the byte 0x0a in UTF-16.
+            // Each of these characters contains the byte 0x0a in UTF-16.
             ("\u{10a}\u{a05}\u{100}\u{a00}\n\u{4e0a}", &["\u{10a}\u{a05}\u{100}\u{a00}", "\u{4e0a}"]),
         ] {
             for bytes in encodings(text) {
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_cause() {
+    fn errors_name_the_cause() {
         for (bytes, expected) in [
             (&b"a\nb\n\xfc\n"[..], "line 3 is not valid UTF-8"),
             (b"a\0b\0\n\0", "UTF-16 without a byte order mark"),

@@ -1,27 +1,28 @@
-//! From a number of bytes that are to stay to the first ledger that does.
+//! Selection of the ledgers to offload for a size or age threshold.
 
 use std::fmt;
 
-/// A ledger as [`before`] looks at it.
+/// A ledger's ID and size, the input to [`offload_boundary`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedgerSize {
-    /// Its number. A topic's ledgers have growing ones.
+    /// Ledger ID. A topic's ledger IDs increase.
     pub ledger: u64,
-    /// Bytes of its entries.
+    /// Total size of the ledger's entries, in bytes.
     pub bytes: u64,
 }
 
-/// Everything in front of this ledger is to be offloaded. As text it is a message id: `7:0:-1`.
+/// An offload boundary: all ledgers before this one are offloaded. It is displayed as a message ID, such as
+/// `7:0:-1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Before {
-    /// The first that stays.
+    /// The first ledger that is not offloaded.
     pub ledger: u64,
 }
 
 impl Before {
-    /// The entry of the message id.
+    /// The entry ID of the message ID.
     pub const ENTRY: u64 = 0;
-    /// The partition of the message id: none.
+    /// The partition index of the message ID; -1 means no partition.
     pub const PARTITION: i32 = -1;
 }
 
@@ -31,14 +32,15 @@ impl fmt::Display for Before {
     }
 }
 
-/// The position before which a topic is to be offloaded, so that at most `threshold` bytes stay. `ledgers`
-/// are the topic's, oldest first. `None`: all of it fits, so there is nothing to offload.
+/// Returns the boundary before which a topic must be offloaded so that at most `threshold` bytes remain.
+/// `ledgers` are the topic's ledgers, oldest first. Returns `None` if the whole topic is within the
+/// threshold.
 ///
-/// Sizes are added from the newest ledger to the oldest. The first time that the sum exceeds the threshold,
-/// the answer is the ledger visited before: the oldest that still fits. The newest ledger always stays, even
-/// if it is larger than the threshold.
+/// Sizes are summed from the newest ledger to the oldest. When the sum first exceeds the threshold, the
+/// boundary is the previously visited ledger, which is the oldest one that still fits. The newest ledger is
+/// never offloaded, even if it exceeds the threshold.
 ///
-/// Source: PIP-416 and Pulsar's `CmdTopics`; vectors from `TestCmdTopics` and `PulsarAdminToolTest`.
+/// Source: PIP-416 and Pulsar's `CmdTopics`; test vectors from `TestCmdTopics` and `PulsarAdminToolTest`.
 pub fn before(ledgers: &[LedgerSize], threshold: u64) -> Option<Before> {
     let mut kept = ledgers.last()?.ledger;
     let mut sum = 0_u64;
@@ -52,19 +54,19 @@ pub fn before(ledgers: &[LedgerSize], threshold: u64) -> Option<Before> {
     None
 }
 
-/// What to do about a size threshold.
+/// The action that a size threshold requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plan {
     /// The topic has no ledgers.
     NoData,
-    /// It is not larger than the threshold.
+    /// The topic does not exceed the threshold.
     Nothing,
-    /// Ask for an offload.
+    /// An offload must be triggered up to this boundary.
     Trigger(Before),
 }
 
 impl Plan {
-    /// Its line on a terminal, in Pulsar's words. `NoData` is an error there, the others are not.
+    /// Returns the line that `pulsar-admin` prints for this plan. It treats only `NoData` as an error.
     pub fn tell(&self, topic: &str) -> String {
         match self {
             Self::NoData => "Topic doesn't have any data".to_owned(),
@@ -76,29 +78,29 @@ impl Plan {
     }
 }
 
-/// As [`before`], from what `internalStats` answers: there the last ledger, which is open, has no size, and
-/// `current_ledger_bytes` is what it holds.
+/// Applies [`offload_boundary`] to the ledgers from `internalStats`. That response has no size for the last,
+/// open ledger, so its size is passed as `current_ledger_bytes`.
 pub fn plan(mut ledgers: Vec<LedgerSize>, current_ledger_bytes: u64, threshold: u64) -> Plan {
     let Some(current) = ledgers.last_mut() else { return Plan::NoData };
     current.bytes = current_ledger_bytes;
     before(&ledgers, threshold).map_or(Plan::Nothing, Plan::Trigger)
 }
 
-/// A ledger as the broker decides about it.
+/// The state of a ledger on which the broker bases offload decisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Closed {
-    /// Its number.
+    /// Ledger ID.
     pub ledger: u64,
-    /// Bytes of its entries.
+    /// Total size of the ledger's entries, in bytes.
     pub bytes: u64,
-    /// Milliseconds since 1970 at which it was closed; `None` while it is open.
+    /// Close time in milliseconds since the Unix epoch, or `None` while the ledger is open.
     pub closed_at: Option<u64>,
-    /// Whether it has been offloaded already.
+    /// Whether the ledger is already offloaded.
     pub offloaded: bool,
 }
 
-/// The ledgers, oldest first, that an offload of everything before `ledger` moves: closed, not empty, not
-/// offloaded yet. One that is only partly before a position is not among them.
+/// Returns the ledgers that an offload up to `ledger` moves, oldest first: those before it that are closed,
+/// not empty and not yet offloaded. A ledger that is only partly before a position is not included.
 ///
 /// Source: Pulsar `ManagedLedgerImpl.asyncOffloadPrefix`.
 pub fn candidates(ledgers: &[Closed], ledger: u64) -> Vec<u64> {
@@ -107,27 +109,28 @@ pub fn candidates(ledgers: &[Closed], ledger: u64) -> Vec<u64> {
     ledgers.iter().filter(moves).map(|one| one.ledger).collect()
 }
 
-/// What is offloaded without being asked for; checked when a ledger has been closed.
+/// Thresholds for automatic offloading. They are checked when a ledger is closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Automatic {
-    /// Offload what is beyond so many bytes of closed ledgers, counted from the newest; 0: each ledger as soon
-    /// as it is closed. `None`: never for its size. Pulsar: `managedLedgerOffloadThresholdInBytes`.
+    /// Offload the closed ledgers beyond this many bytes, counted from the newest. With 0, each ledger is
+    /// offloaded as soon as it is closed. `None` disables the size threshold. Pulsar:
+    /// `managedLedgerOffloadThresholdInBytes`.
     pub bytes: Option<u64>,
-    /// Offload a ledger that was closed so many seconds ago. `None`: never for its age. Pulsar:
+    /// Offload a ledger this many seconds after it was closed. `None` disables the age threshold. Pulsar:
     /// `managedLedgerOffloadThresholdInSeconds`.
     pub seconds: Option<u64>,
 }
 
 impl Automatic {
-    /// From Pulsar's numbers, in which anything negative is *off*.
+    /// Converts Pulsar's policy values, in which a negative number disables the threshold.
     pub fn from_policy(bytes: i64, seconds: i64) -> Self {
         Self { bytes: u64::try_from(bytes).ok(), seconds: u64::try_from(seconds).ok() }
     }
 }
 
-/// The ledgers, oldest first, that are to be offloaded by themselves. `ledgers` are the topic's, oldest
-/// first; `now` is in milliseconds since 1970. By size it is what lies [`before`], with offloaded ledgers counted
-/// and the open one taken for empty.
+/// Returns the ledgers that are due for automatic offloading, oldest first. `ledgers` are the topic's
+/// ledgers, oldest first, and `now` is in milliseconds since the Unix epoch. The size threshold uses
+/// [`offload_boundary`], counting offloaded ledgers and treating the open ledger as empty.
 ///
 /// Source: Pulsar `ManagedLedgerImpl.maybeOffload`.
 pub fn due(ledgers: &[Closed], policy: Automatic, now: u64) -> Vec<u64> {

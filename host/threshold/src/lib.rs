@@ -1,15 +1,15 @@
-//! Offload by size threshold: how much of a topic stays, as text, as bytes, and as a position.
+//! Offload thresholds: parsing a size and converting it to an offload position.
 //!
-//! Whoever asks (client, command line) and whoever does it (the broker, by itself or when told) come here
-//! for the rule, so that they agree on it. Numbers and texts only: no topic, no socket, no disk.
+//! The client, the CLI and the broker all use this crate, so that they apply the same rule. It works on
+//! numbers and text only and does no I/O.
 //!
-//! | file | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`size`] | `10M` and bytes |
-//! | [`ledgers`] | ledgers and a size → the first ledger that stays; what is offloaded by itself |
-//! | [`status`] | what an offload tells of itself, in Pulsar's words |
+//! | [`size`] | Parsing and formatting of sizes such as `10M` |
+//! | [`ledgers`] | The offload boundary for a size threshold, and the ledgers due for automatic offloading |
+//! | [`status`] | Offload status, with Pulsar's wording |
 //!
-//! Source of the rules: Pulsar PIP-416 and its `topics offload`; where weir is stricter it says so.
+//! Source: Pulsar PIP-416 and its `topics offload` command. Cases where weir is stricter are documented.
 
 pub mod ledgers;
 pub mod size;

@@ -1,35 +1,37 @@
-//! Sizes of offload thresholds: as in the configuration, with the limits and the messages of `pulsar-admin`.
+//! Offload threshold sizes. The syntax is that of weir's configuration; the limits and messages are those of
+//! `pulsar-admin`.
 
 use weir_units::ByteSize;
 
-/// The most bytes that any answer or request of Pulsar's can name: it counts them in signed 64 bits.
+/// The largest size in any Pulsar request or response, which use signed 64-bit integers.
 pub const MAX_SIZE: u64 = i64::MAX as u64;
 
 const UNITS: [(char, u64); 4] = [('k', 1 << 10), ('m', 1 << 20), ('g', 1 << 30), ('t', 1 << 40)];
 
-/// Why a text is not a size.
+/// The reason why a string is not a valid size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// There is none.
+    /// The string is empty.
     #[error("byte string cannot be empty")]
     Empty,
-    /// It is no number, or has no unit that is known.
+    /// The number is invalid or the unit is unknown.
     #[error("Invalid size '{0}'. Valid formats are: (4096, 100K, 10M, 16G, 2T)")]
     Invalid(String),
-    /// It does not fit into what a size is counted in.
-    #[error("Invalid size '{0}'. The largest is {MAX_SIZE} bytes")]
+    /// The size exceeds [`MAX_SIZE`].
+    #[error("Invalid size '{0}'. The maximum is {MAX_SIZE} bytes")]
     TooLarge(String),
-    /// It is less than nothing. (`pulsar-admin` takes that for a threshold, and offloads everything.)
-    #[error("Invalid size '{0}'. How much is to stay cannot be negative")]
+    /// The size is negative. (`pulsar-admin` accepts a negative threshold and offloads everything.)
+    #[error("Invalid size '{0}'. The size threshold cannot be negative")]
     Negative(String),
 }
 
-/// Bytes of a text: `4096`, `100K`, `10m`, `1.5G`, `2TiB`.
+/// Parses a size in bytes, such as `4096`, `100K`, `10m`, `1.5G` or `2TiB`.
 ///
 /// # Errors
-/// When it is empty, negative, not a size, or above [`MAX_SIZE`].
+/// Fails if the string is empty, negative, not a size, or above [`MAX_SIZE`].
 ///
-/// Source: Pulsar `ByteUnitUtil.validateSizeString`; negative and overflowing sizes, which it takes, are refused.
+/// Source: Pulsar `ByteUnitUtil.validateSizeString`. Unlike Pulsar, this rejects negative and overflowing
+/// sizes.
 pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     if text.is_empty() {
         return Err(SizeError::Empty);
@@ -43,10 +45,11 @@ pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     }
 }
 
-/// Bytes of a policy's text: as [`parse_size`], and `-1` (any negative number) for *off*, which is `None`.
+/// Parses a policy threshold like [`parse_size`], except that a negative number such as `-1` means disabled
+/// and gives `None`.
 ///
 /// # Errors
-/// As [`parse_size`]'s.
+/// See [`parse_size`].
 pub fn parse_policy(text: &str) -> Result<Option<u64>, SizeError> {
     match parse_size(text) {
         Err(SizeError::Negative(_)) => Ok(None),
@@ -54,12 +57,12 @@ pub fn parse_policy(text: &str) -> Result<Option<u64>, SizeError> {
     }
 }
 
-/// Bytes for people: the largest unit of which they are at least one, with one digit behind the point;
-/// `1023`, `1.0K`, `10.5M`.
+/// Formats a size in the largest unit that does not exceed it, with one decimal place: `1023`, `1.0K`,
+/// `10.5M`.
 pub fn show_size(bytes: u64) -> String {
     match UNITS.iter().rev().find(|(_, unit)| bytes >= *unit) {
         None => bytes.to_string(),
-        // Tenths, rounded down, without a fraction that binary numbers do not have.
+        // Compute tenths with integer arithmetic, rounding down, to avoid floating-point error.
         Some((letter, unit)) => {
             let tenths = u128::from(bytes) * 10 / u128::from(*unit);
             format!("{}.{}{}", tenths / 10, tenths % 10, letter.to_ascii_uppercase())
@@ -102,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_is_a_signed_number_of_64_bits() {
+    fn maximum_is_the_largest_signed_64_bit_integer() {
         check("9223372036854775807", MAX_SIZE);
         check("8388607T", 8_388_607 << 40);
-        refused("8388608T", "Invalid size '8388608T'. The largest is 9223372036854775807 bytes");
+        refused("8388608T", "Invalid size '8388608T'. The maximum is 9223372036854775807 bytes");
         refused(
             "9223372036854775808",
-            "Invalid size '9223372036854775808'. The largest is 9223372036854775807 bytes",
+            "Invalid size '9223372036854775808'. The maximum is 9223372036854775807 bytes",
         );
         for text in ["18446744073709551616", "16777216T", "99999999999999999999999G"] {
             assert_eq!(parse_size(text), Err(SizeError::TooLarge(text.to_owned())));
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused_with_what_would_be() {
+    fn invalid_sizes_report_the_valid_formats() {
         refused("", "byte string cannot be empty");
         for text in ["K", "1Z", "10X", "1.5", "1,5G", "--1", "+1", "-", "-K", "1e3", "ß", "1ß", "K1"] {
             refused(text, &format!("Invalid size '{text}'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"));
@@ -125,15 +128,15 @@ mod tests {
     }
 
     #[test]
-    fn a_negative_size_is_off_for_a_policy_and_refused_otherwise() {
+    fn negative_size_disables_a_policy_and_is_rejected_otherwise() {
         for text in ["-1", "-5", "-1K", "-9223372036854775807"] {
-            refused(text, &format!("Invalid size '{text}'. How much is to stay cannot be negative"));
+            refused(text, &format!("Invalid size '{text}'. The size threshold cannot be negative"));
             assert_eq!(parse_policy(text), Ok(None), "{text}");
         }
     }
 
     #[test]
-    fn sizes_are_shown_in_the_unit_that_fits() {
+    fn sizes_are_formatted_in_the_largest_fitting_unit() {
         for (bytes, text) in [
             (0, "0"),
             (1023, "1023"),
@@ -148,14 +151,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_size_or_an_error(text in "\\PC{0,12}") {
+        fn arbitrary_text_parses_within_the_limit_or_fails(text in "\\PC{0,12}") {
             if let Ok(bytes) = parse_size(&text) {
                 prop_assert!(bytes <= MAX_SIZE);
             }
         }
 
         #[test]
-        fn a_number_is_its_bytes(bytes in 0..=MAX_SIZE) {
+        fn plain_number_is_a_byte_count(bytes in 0..=MAX_SIZE) {
             prop_assert_eq!(parse_size(&bytes.to_string()), Ok(bytes));
         }
     }

@@ -1,26 +1,27 @@
-//! What an offload tells of itself.
+//! Offload status of a topic.
 
 use std::fmt;
 
-/// Where a topic's last offload stands; kept in memory, so a restart makes it [`NotRun`](Self::NotRun).
+/// Status of a topic's most recent offload. It is held in memory, so a restart resets it to
+/// [`NotRun`](Self::NotRun).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Status {
-    /// None has been asked for since the topic was loaded.
+    /// No offload has been requested since the topic was loaded.
     #[default]
     NotRun,
-    /// One is under way.
+    /// An offload is in progress.
     Running,
-    /// It came to its end.
+    /// The offload completed.
     Success {
         /// The first ledger that was not offloaded.
         first_unoffloaded: u64,
     },
-    /// It did not: the first thing that failed.
+    /// The offload failed, with the message of its first error.
     Error(String),
 }
 
 impl Status {
-    /// As REST writes it in `status`.
+    /// Returns the value of the REST API's `status` field.
     pub fn word(&self) -> &'static str {
         match self {
             Self::NotRun => "NOT_RUN",
@@ -30,7 +31,7 @@ impl Status {
         }
     }
 
-    /// As REST writes it in `lastError`: empty but after a failure.
+    /// Returns the value of the REST API's `lastError` field, which is empty unless the offload failed.
     pub fn last_error(&self) -> &str {
         match self {
             Self::Error(reason) => reason,
@@ -38,7 +39,7 @@ impl Status {
         }
     }
 
-    /// Its line on a terminal.
+    /// Returns the status line that the CLI prints.
     pub fn tell(&self, topic: &str) -> String {
         match self {
             Self::NotRun => format!("Offload has not been run for {topic} since broker startup"),
@@ -48,7 +49,7 @@ impl Status {
         }
     }
 
-    /// The error that the command ends with.
+    /// Returns the error with which the CLI command exits, if the offload failed.
     pub fn failure(&self) -> Option<Failure<'_>> {
         match self {
             Self::Error(reason) => Some(Failure(reason)),
@@ -57,7 +58,7 @@ impl Status {
     }
 }
 
-/// An offload failed: for whoever asked how it went.
+/// The error reported by a status query after a failed offload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Failure<'a>(&'a str);
 
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pulsars_words() {
+    fn wording_matches_pulsar() {
         let failed = Status::Error("the store is full".to_owned());
         for (status, word, last_error, line) in [
             (Status::NotRun, "NOT_RUN", "", "Offload has not been run for t since broker startup"),

@@ -1,31 +1,32 @@
-//! Durations with units: `50ms`, `1m 30s`. Also the module for `#[serde(with = "duration")]`.
+//! Durations with units, such as `50ms` or `1m 30s`. This module also works with `#[serde(with =
+//! "duration")]`.
 
 use std::time::Duration;
 
 use serde::{Deserializer, Serializer};
 
-/// Why a text is not a duration.
+/// The reason why a string is not a valid duration.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum DurationError {
     /// The unit is a bare `M`.
     #[error("{0:?} is ambiguous: M may mean minutes or months; write min or months")]
     Ambiguous(String),
-    /// The number or the unit is not understood.
+    /// The number or the unit is invalid.
     #[error(
         "{text:?} is not a duration ({source}); expected a number and a unit, as in \"50ms\" or \"7days\""
     )]
     Invalid {
-        /// As it was written.
+        /// The original string.
         text: String,
-        /// What is wrong with it.
+        /// The parser's error.
         source: humantime::DurationError,
     },
 }
 
-/// Parses a duration. Units may be in either letter case.
+/// Parses a duration. Units are case-insensitive.
 ///
 /// # Errors
-/// When a number has no known unit, or the unit is a bare `M`.
+/// Fails if a number has no known unit or the unit is a bare `M`.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let duration = humantime::parse_duration(&text.trim().to_ascii_lowercase())
         .map_err(|source| DurationError::Invalid { text: text.to_owned(), source })?;
@@ -35,18 +36,18 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     Ok(duration)
 }
 
-/// Writes it.
+/// Serializes a duration as a string.
 ///
 /// # Errors
-/// Those of the serializer.
+/// Returns the serializer's errors.
 pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&humantime::format_duration(*duration))
 }
 
-/// Reads it.
+/// Deserializes a duration.
 ///
 /// # Errors
-/// As [`parse`].
+/// See [`parse`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     parse(&crate::quantity(deserializer)?).map_err(serde::de::Error::custom)
 }
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_spellings_are_understood() {
+    fn common_spellings_are_accepted() {
         for (spellings, millis) in [
             (&["0", " 0 ", "0s"][..], 0),
             (&["50ms", "50MS", "50 ms\r"], 50),
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_capital_m_is_ambiguous() {
+    fn bare_capital_m_is_ambiguous() {
         for text in ["10M", "10 M", "1h 10M", "1H10M5S", "1.5M"] {
             let expected =
                 format!("{text:?} is ambiguous: M may mean minutes or months; write min or months");
@@ -88,7 +89,7 @@ mod tests {
     fn fuzz_duration() {
         weir_fuzz::fuzz(&["1h 30Min".into(), "1.5s".into(), "2months 5µs".into()], |bytes, _| {
             let text = String::from_utf8_lossy(bytes);
-            // A text that the released parser accepted keeps its meaning.
+            // A string that the parser of earlier releases accepted must keep its meaning.
             if let (Ok(ours), Ok(released)) = (parse(&text), humantime::parse_duration(&text)) {
                 assert_eq!(ours, released);
             }

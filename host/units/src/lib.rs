@@ -1,4 +1,4 @@
-//! Sizes, durations and shares, as people write them in a configuration: `"64MiB"`, `"50ms"`, `"1%"`.
+//! Configuration value types for sizes, durations and percentages: `"64MiB"`, `"50ms"`, `"1%"`.
 
 pub mod duration;
 mod size;
@@ -10,14 +10,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use size::{ByteSize, SizeError};
 
-/// The last moment that can be written as people do, with four digits for the year, in milliseconds since 1970. Clients send
-/// later ones.
+/// The latest timestamp with a four-digit year, in milliseconds since the Unix epoch. Clients can send later
+/// ones.
 pub const LAST_MOMENT: u64 = 253_402_300_799_999;
 
-/// Reads a quantity as text for its parser. A configuration may write one without a unit as a number.
+/// Deserializes a quantity as a string for its parser. A quantity without a unit may also be written as an
+/// integer.
 ///
 /// # Errors
-/// When the value is neither text nor a whole number.
+/// Fails if the value is neither a string nor an integer.
 pub fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a number and a unit in quotes, as in \"64MiB\" or \"50ms\"")]
@@ -31,13 +32,14 @@ pub fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D:
     })
 }
 
-/// A part of a whole, in millionths. Written as `"1%"`, with up to four digits behind the point.
+/// A fraction in parts per million. It is written as a percentage, such as `"1%"`, with up to four decimal
+/// places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Share(pub u32);
 
 impl Share {
     const WHOLE: u32 = 1_000_000;
-    /// How many millionths a percent has, as digits behind the point.
+    /// Number of decimal places that a percentage can have.
     const DIGITS: usize = 4;
 }
 
@@ -46,7 +48,8 @@ impl FromStr for Share {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let bad =
-            || format!("{text:?} is not a share; expected a number from 0 to 100 and %, as in \"0.5%\"");
+            || format!("{text:?} is not a percentage; expected a number from 0 to 100 followed by %, as in \
+                 \"0.5%\"");
         let number = text.trim().strip_suffix('%').ok_or_else(bad)?.trim_end();
         let (whole, behind) = number.split_once('.').unwrap_or((number, "0"));
         let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
@@ -78,25 +81,25 @@ impl<'de> Deserialize<'de> for Share {
     }
 }
 
-/// `#[serde(with = "text")]`: whatever can be written and read as text.
+/// Adapter for `#[serde(with = "text")]`, for any type that implements `Display` and `FromStr`.
 pub mod text {
     use std::fmt::Display;
     use std::str::FromStr;
 
     use serde::{Deserialize, Deserializer, Serializer};
 
-    /// Writes it.
+    /// Serializes a value with its `Display` implementation.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// Returns the serializer's errors.
     pub fn serialize<T: Display, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(value)
     }
 
-    /// Reads it.
+    /// Deserializes a value with its `FromStr` implementation.
     ///
     /// # Errors
-    /// When the text is none.
+    /// Fails if the string cannot be parsed.
     pub fn deserialize<'de, T: FromStr<Err = String>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<T, D::Error> {

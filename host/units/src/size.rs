@@ -1,4 +1,4 @@
-//! Sizes in bytes: `64MiB`, `1.5G`.
+//! Sizes in bytes, such as `64MiB` or `1.5G`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,30 +7,31 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A number of bytes.
 ///
-/// Every unit is a power of 1024, as in Pulsar, in either letter case: `M`, `MB`, `Mi` and `MiB` are the same. A number
-/// without a unit counts bytes. A fraction of a larger unit is rounded down to whole bytes.
+/// As in Pulsar, every unit is a power of 1024 and is case-insensitive: `M`, `MB`, `Mi` and `MiB` are
+/// equivalent. A number without a unit is in bytes. A fraction of a larger unit is rounded down to whole
+/// bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
 const UNITS: [(&str, u64); 6] =
     [("PiB", 1 << 50), ("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Further digits of a fraction are worth less than a byte.
+/// Further fractional digits amount to less than one byte.
 const MAX_FRACTION_DIGITS: usize = 18;
 
-/// Why a text is not a size.
+/// The reason why a string is not a valid size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// The number or the unit is not understood.
+    /// The number or the unit is invalid.
     #[error("{0:?} is not a size; expected a number and a unit, as in \"64MiB\"")]
     Invalid(String),
     /// The number of bytes does not fit into 64 bits.
-    #[error("{0:?} is more than 64 bits can count")]
+    #[error("{0:?} is too large: the number of bytes must fit into 64 bits")]
     TooLarge(String),
 }
 
 impl ByteSize {
-    /// As many bytes, for what counts in memory.
+    /// Returns the size as a `usize`, saturating on overflow.
     #[must_use]
     pub fn bytes(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_spellings_are_powers_of_1024() {
+    fn common_spellings_are_powers_of_1024() {
         for (spellings, bytes) in [
             (&["0", "0B", "0.0K"][..], 0),
             (&["1536", "1536b", "1536 bytes", "1.5K", "1.50 kB"], 1536),
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn invalid_and_oversized_values_are_rejected() {
         for text in
             ["", "K", "-1", "+1", "1.000", "1.5B", "1,5G", "1.G", ".5G", "1 0M", "1e3", "1BB", "1Mbit", "1ß"]
         {

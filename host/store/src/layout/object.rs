@@ -8,7 +8,7 @@ const ROW_LAYOUT: u8 = 0;
 
 /// Row of an offloaded ledger. It is encoded as one layout byte, then three little-endian numbers (the
 /// offload attempt that produced the object, the object's size in bytes, and the time it was recorded in
-/// milliseconds since the Unix epoch), then one byte for [`Local`].
+/// milliseconds since the Unix epoch), then one byte for [`LocalCopy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRow {
     pub(crate) attempt: u64,

@@ -1,9 +1,12 @@
-//! The second writing thread: for what one topic gets in bulk, so that the few entries of others do not wait for its sync.
+//! The bulk writer: a second thread that writes one topic's large groups, so that other topics' small appends
+//! do not wait for that sync.
 //!
-//! Such entries go into their ledger's file, which is synced by itself. The topic is held in the queue meanwhile, and the writer
-//! answers: so order is kept, and ledgers are begun by the writer alone.
+//! Bulk entries go into their ledger file, which is synced separately. Meanwhile the queue holds back further
+//! appends for that topic, and the main writer runs the callbacks. This preserves ordering, and only the main
+//! writer ever creates ledgers.
 //!
-//! Growth: one group at a time. Where several topics get bulk at once, the writer has the others'.
+//! It handles one group at a time. If several topics receive bulk data at once, the main writer writes the
+//! rest.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,21 +21,21 @@ use crate::entries::TopicId;
 use crate::files::WORTH_A_WRITE;
 use crate::neighbours::Neighbours;
 
-/// The writer's end of it. Dropping it waits for what is under way.
+/// The main writer's handle to the bulk thread. Dropping it waits for the write in progress.
 pub(crate) struct Bulk {
     queue: Arc<Queue>,
     thread: Option<(Sender<Lent>, JoinHandle<()>)>,
-    /// Those that had something other than bulk. Without any, the way over another thread is for nobody's good.
+    /// Topics with recent non-bulk appends. If there are none, handing off to another thread has no benefit.
     others: Neighbours,
 }
 
-/// Appends of one topic, and its tail.
+/// Appends of one topic, and that topic's tail.
 type Lent = (Vec<Append>, Tails);
 
-/// What has become of them.
+/// Result of a bulk write.
 pub(super) struct Returned {
     pub(super) appends: Vec<Append>,
-    /// `None`: nothing, as a ledger begins with them.
+    /// `None` if nothing was written because the appends start a new ledger.
     pub(super) committed: Option<Committed>,
 }
 
@@ -49,7 +52,8 @@ impl Bulk {
         Ok(Self { queue, thread: Some((lend, thread)), others: Neighbours::default() })
     }
 
-    /// Takes the bulk out of a group that waits for the disk, if others are there who would wait for it.
+    /// Moves one topic's bulk appends out of a synced group and to the bulk thread, if other active topics
+    /// would otherwise wait for them.
     pub(super) fn take_from(&mut self, group: &mut Vec<Append>, tails: &Tails) {
         let (bulk, now) = (bulk_of(group), Instant::now());
         for other in group.iter().filter(|append| Some(append.topic) != bulk) {
@@ -61,7 +65,7 @@ impl Bulk {
             && self.queue.hold(*topic)
         {
             let appends = group.extract_if(.., |append| append.topic == *topic).collect();
-            lend.send((appends, [(*topic, *tail)].into())).expect("it has handed back all that it was lent");
+            lend.send((appends, [(*topic, *tail)].into())).expect("the bulk thread runs until this handle is dropped");
         }
     }
 }
@@ -70,13 +74,14 @@ impl Drop for Bulk {
     fn drop(&mut self) {
         if let Some((lend, thread)) = self.thread.take() {
             drop(lend);
-            // A panic is in the log.
+            // A panic has already been logged.
             let _ = thread.join();
         }
     }
 }
 
-/// The topic that has enough of a group for a file, and more than all others together.
+/// Returns the topic whose share of the group is large enough for a ledger file and larger than all others
+/// combined.
 fn bulk_of(group: &[Append]) -> Option<TopicId> {
     let bytes = |appends: &[Append]| appends.iter().map(|append| append.bytes.len()).sum::<usize>();
     let all = Some(bytes(group)).filter(|all| *all >= WORTH_A_WRITE)?;
@@ -87,7 +92,7 @@ fn bulk_of(group: &[Append]) -> Option<TopicId> {
     by_topic.into_iter().find(|(_, own)| *own >= WORTH_A_WRITE && *own > all / 2).map(|(topic, _)| topic)
 }
 
-/// See [`Returned::committed`].
+/// See [`BulkResult::committed`].
 fn commit(disk: &Disk, placing: &Placing, tails: &Tails, appends: &[Append]) -> Option<Committed> {
     let committed = disk.take_entries().and_then(|()| {
         disk.commit_entries(Durability::Machine, |engine, batch| {
@@ -95,7 +100,7 @@ fn commit(disk: &Disk, placing: &Placing, tails: &Tails, appends: &[Append]) -> 
             if batch.is_empty() {
                 return Ok((Some(placed), pieces));
             }
-            // The writer may be giving the same number to a ledger of another topic.
+            // The main writer may be assigning the same ledger ID to another topic.
             *batch = engine.batch();
             Ok((None, Vec::new()))
         })

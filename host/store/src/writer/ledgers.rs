@@ -1,4 +1,4 @@
-//! What happens to ledgers between two groups of entries: on the writer's thread, so that no entry comes between.
+//! Ledger operations. They run on the writer thread between group commits, so that no append can interleave.
 
 use super::Writer;
 use super::placing::{NEXT_LEDGER, begin, close};
@@ -10,13 +10,13 @@ use crate::ledgers::trim::Floor;
 use crate::store::StoreError;
 
 impl Writer {
-    /// Notes the ledgers of which there is no row.
+    /// Writes the missing rows of a topic's ledgers.
     pub(crate) fn adopt(&mut self, topic: TopicId) -> Result<(), StoreError> {
         let now = (self.placing.clock)();
         self.disk.commit(Durability::Machine, |engine, batch| View::new(engine, topic).adopt(batch, now))
     }
 
-    /// Closes the open ledger, if it has an entry, and begins the next. Gives back whether it did.
+    /// Closes the open ledger, unless it is empty, and starts the next one. Returns whether it did.
     pub(crate) fn roll(&mut self, topic: TopicId, when: Roll) -> Result<bool, StoreError> {
         if self.placing.deleted.read().contains(&topic) {
             return Ok(false);
@@ -46,13 +46,13 @@ impl Writer {
         });
         match tail {
             Ok((tail, _)) => self.tails.insert(topic, tail),
-            // It may be found again when the engine is reopened.
+            // The failed commit may reappear when the engine is reopened.
             Err(_) => self.tails.remove(&topic),
         };
         tail.map(|_begun| true)
     }
 
-    /// Hides the ledgers in front of `first_kept`, but not the open one. Gives back the floor as it is now.
+    /// Hides the ledgers before `first_retained`, except the open ledger. Returns the resulting floor.
     pub(crate) fn raise_floor(&mut self, topic: TopicId, first_kept: u64) -> Result<Floor, StoreError> {
         let floor = self.floors.read().get(&topic).copied().unwrap_or_default();
         if self.placing.deleted.read().contains(&topic) {
@@ -72,10 +72,10 @@ impl Writer {
         Ok(raised)
     }
 
-    /// Notes that nothing is left below a floor.
+    /// Records that no data remains below `floor`.
     pub(crate) fn cleared_below(&mut self, topic: TopicId, floor: u64) -> Result<(), StoreError> {
         let now = self.floors.read().get(&topic).copied().unwrap_or_default();
-        // It may have been raised since, or the topic deleted.
+        // The floor may have been raised again, or the topic deleted.
         if now.ledger == floor && !self.placing.deleted.read().contains(&topic) {
             let cleared = Floor { pending: false, ..now };
             self.disk.put_floor(topic, cleared)?;

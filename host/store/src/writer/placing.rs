@@ -1,4 +1,4 @@
-//! Where the entries of a group go: their positions, and the ledgers that begin and end with them.
+//! Position assignment for a group commit, including the ledgers that the group opens and closes.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -19,23 +19,23 @@ use crate::store::StoreError;
 
 pub(super) const NEXT_LEDGER: &str = "next-ledger";
 
-/// Where a topic's next entry goes.
+/// The append position of a topic.
 #[derive(Clone, Copy)]
 pub(crate) struct Tail {
     pub(super) ledger: u64,
-    /// The row of that ledger, which is open.
+    /// Row of the open ledger.
     pub(super) row: Row,
-    /// What the topic has taken so far.
+    /// The topic's cumulative counts.
     taken: Counts,
-    /// Of the engine that it was begun in. One that is opened anew holds what the disk has: each topic goes on behind that,
-    /// in a new ledger.
+    /// Generation of the engine in which the ledger was opened. A reopened engine contains whatever reached
+    /// the disk, so each topic continues after that in a new ledger.
     generation: u64,
 }
 
-/// By topic; about 120 bytes each, so 100,000 busy topics take 12 MB.
+/// Tails by topic. Each uses about 120 bytes, so 100,000 active topics use 12 MB.
 pub(crate) type Tails = HashMap<TopicId, Tail>;
 
-/// What decides where entries go, beside their topics' tails.
+/// The settings and shared state that, together with the tails, determine positions.
 #[derive(Clone)]
 pub(crate) struct Placing {
     pub(crate) deleted: Arc<Deleted>,
@@ -44,36 +44,36 @@ pub(crate) struct Placing {
     pub(crate) clock: Clock,
 }
 
-/// What a topic gets of a group.
+/// One topic's state while a group is being assigned.
 struct Filling<'a> {
     tail: Tail,
-    /// What its open ledger gets.
+    /// The entries assigned to its open ledger.
     piece: Piece<'a>,
 }
 
-/// Where a group lies once it is committed.
+/// The positions and new tails that take effect once the group is committed.
 pub(super) struct Placed {
     pub(super) tails: Vec<(TopicId, Tail)>,
-    /// One for each append.
+    /// One result per append.
     pub(super) positions: Vec<Result<Position, StoreError>>,
 }
 
 impl Tail {
-    /// No entries yet, of those that come next.
+    /// Returns an empty slice that starts at the tail.
     fn piece<'a>(&self, topic: TopicId) -> Piece<'a> {
         let id = LedgerId { topic, ledger: self.ledger };
         Piece { id, first: self.holds().entries, before: self.taken, entries: Vec::new(), is_last: false }
     }
 
-    /// What the open ledger holds.
+    /// Returns the counts of the open ledger.
     pub(super) fn holds(&self) -> Counts {
         self.taken.since(self.row.before)
     }
 }
 
 impl Placing {
-    /// Gives a group its positions, and sorts it by ledgers, whose rows go into the batch. Changes nothing of ours: the commit
-    /// may still fail.
+    /// Assigns positions to a group, splits it by ledger and adds the ledger rows to the batch. It changes no
+    /// in-memory state, because the commit may still fail.
     pub(super) fn fill<'a>(
         &self,
         engine: &Engine,
@@ -131,7 +131,7 @@ impl Placing {
     }
 }
 
-/// Begins a topic's next ledger in this batch.
+/// Starts a topic's next ledger in this batch.
 pub(super) fn begin(
     engine: &Engine,
     batch: &mut OwnedWriteBatch,
@@ -147,7 +147,7 @@ pub(super) fn begin(
     tail
 }
 
-/// Closes the ledger that the engine has open for a topic, if there is one. Gives back what the topic has taken so far.
+/// Closes the topic's open ledger in the engine, if there is one. Returns the topic's cumulative counts.
 pub(super) fn close(
     engine: &Engine,
     batch: &mut OwnedWriteBatch,

@@ -1,4 +1,4 @@
-//! What waits for the writing thread, in groups.
+//! The write queue, which collects appends into groups for the writer thread.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -16,24 +16,25 @@ use crate::health::Health;
 use crate::store::StoreError;
 use crate::traffic::Traffic;
 
-/// Bytes of entries that may wait or be under way. An entry larger than that is taken alone.
+/// Maximum total size of queued and in-flight entries. A larger entry is accepted only if the queue is empty.
 pub(crate) const MAX_HELD_BYTES: usize = 128 << 20;
-/// Entries that may wait or be under way, however small.
+/// Maximum number of queued and in-flight entries.
 pub(crate) const MAX_HELD_ENTRIES: usize = 128 * 1024;
-/// A group is closed once it has so many bytes: what one fsync writes, and the engine holds once more.
+/// Size at which a group is closed. It bounds the data of one fsync, of which the engine holds a second copy.
 const GROUP_BYTES: usize = 8 << 20;
-/// A group is closed once it has so many entries.
+/// Number of entries at which a group is closed.
 const GROUP_ENTRIES: usize = 8 * 1024;
-/// A group waits for this part of the time that the last sync took, if there are fewer entries than may soon be.
+/// If more appends are expected, a group waits for the duration of the last sync divided by this number.
 const GATHER_PART: u32 = 8;
-/// … and no longer than that.
+/// Upper limit on that wait.
 const LONGEST_GATHER: Duration = Duration::from_millis(5);
-/// Where nobody waits for the disk, a group waits so long: each is a write of its own.
+/// How long a group waits if appends are not synced. Each group is a separate write.
 const UNSYNCED_GATHER: Duration = Duration::from_micros(100);
-/// Cursors, and appends that need not wait for it, are synced after so long; [`crate::Records::put_cursor`] promises a second.
+/// Delay after which cursors and unsynced appends are synced. [`crate::Records::put_cursor`] promises one
+/// second.
 const SYNC_WITHIN: Duration = Duration::from_millis(500);
 
-/// One entry to be appended.
+/// A request to append one entry.
 pub(crate) struct Append {
     pub(crate) series: Series,
     pub(crate) topic: TopicId,
@@ -42,7 +43,7 @@ pub(crate) struct Append {
     pub(crate) done: Appended,
 }
 
-/// Something that has to be done between two groups.
+/// An operation that runs on the writer thread between two groups.
 pub(crate) type Task = Box<dyn FnOnce(&mut Writer) + Send>;
 
 enum Job {
@@ -54,48 +55,48 @@ pub(super) enum Work {
     Group {
         appends: Vec<Append>,
         durability: Durability,
-        /// When what was committed before has to be synced; this group may do that.
+        /// Deadline for syncing earlier commits. This group's sync may satisfy it.
         sync_at: Option<Instant>,
     },
-    /// What was written beside. Its topic is held until [`Queue::let_on`].
+    /// A bulk write has finished. Its topic is held until [`WriteQueue::release_held`].
     Returned(Returned),
     Run(Task),
     Sync,
-    /// To open the engine anew after a failure, whether or not anybody writes.
+    /// Reopen the engine after a failure, even if there are no writes.
     Recover,
     Stop,
 }
 
 #[derive(Default)]
 struct Waiting {
-    /// Whether each group is synced before it is answered.
+    /// Whether each group is synced before it is acknowledged.
     sync_appends: bool,
     jobs: VecDeque<Job>,
-    /// The topic of which a group is written beside, and what has come for it since.
+    /// The topic with a bulk write in progress, and its appends that have arrived since.
     held: Option<(TopicId, Vec<Append>)>,
     returned: Option<Returned>,
-    /// Entries waiting or under way, and their bytes.
+    /// Number and total size of queued and in-flight entries.
     entries: usize,
     bytes: usize,
-    /// When something that only survives the process has to be synced.
+    /// Deadline for syncing the commits that have not been synced yet.
     sync_at: Option<Instant>,
     closing: bool,
-    /// Tasks among the jobs.
+    /// Number of tasks in `jobs`.
     tasks: usize,
-    /// How many entries may soon wait: those that did when the last group was answered, and one for each of it. And how
-    /// long they are worth waiting for.
+    /// The number of entries expected soon (those queued when the last group was acknowledged, plus one for
+    /// each entry of that group), and how long to wait for them.
     expected: (usize, Duration),
-    /// So many jobs the writer waits for, which is not to be woken for fewer.
+    /// The number of jobs that the writer is waiting for. It is not woken for fewer.
     wanted: usize,
 }
 
-/// What waits for the writer. Bounded by [`MAX_HELD_BYTES`] and [`MAX_HELD_ENTRIES`].
+/// The writer's queue, bounded by [`MAX_PENDING_BYTES`] and [`MAX_PENDING_ENTRIES`].
 pub(crate) struct Queue {
-    /// Held for a push or a pop, never while something is written or called but `health`.
+    /// Held only for a push or a pop. Nothing is written or called while it is held, except `health`.
     waiting: Mutex<Waiting>,
     changed: Condvar,
     health: Arc<Health>,
-    /// What was appended durably.
+    /// Tracks durable appends.
     pub(crate) traffic: Arc<Traffic>,
 }
 
@@ -105,14 +106,14 @@ impl Queue {
         Self { waiting, changed: Condvar::new(), health, traffic: Arc::default() }
     }
 
-    /// Wakes the writer: it is to look when the next try is due.
+    /// Wakes the writer so that it checks when the next retry is due.
     pub(crate) fn look_again(&self) {
-        // Under the lock, so that a writer that has just looked is waiting by now.
+        // Take the lock, so that a writer that has just checked is already waiting.
         let _looked = self.waiting.lock();
         self.changed.notify_one();
     }
 
-    /// Takes an append, or answers it at once with the reason why not.
+    /// Queues an append, or rejects it by calling its callback immediately.
     pub(crate) fn push(&self, append: Append) {
         let mut waiting = self.waiting.lock();
         let bytes = waiting.bytes.saturating_add(append.bytes.len());
@@ -137,7 +138,7 @@ impl Queue {
             }
             return;
         };
-        // Under the lock: whoever queues the next one of it finds it ended.
+        // End the sequence under the lock, so that its next append is rejected.
         append.series.end();
         drop(waiting);
         (append.done)(Err(refusal));
@@ -183,7 +184,7 @@ impl Queue {
             if let Some(Job::Append(_)) = waiting.jobs.front() {
                 self.gather(&mut waiting);
             }
-            // A task finds no group under way.
+            // A task must not run while a bulk write is in progress.
             let may_run = waiting.held.is_none();
             match waiting.jobs.pop_front_if(|job| may_run || matches!(job, Job::Append(_))) {
                 Some(Job::Run(task)) => {
@@ -207,8 +208,8 @@ impl Queue {
         }
     }
 
-    /// Waits a moment for those who were answered, as they send the next one: whoever is first would have a sync for
-    /// himself, and the others wait for that and another one.
+    /// Briefly waits for the producers that were just acknowledged to send again. Otherwise the first would
+    /// get a sync of its own, and the rest would wait for that sync and the next.
     fn gather(&self, waiting: &mut MutexGuard<'_, Waiting>) {
         let (entries, worth) = waiting.expected;
         if waiting.jobs.len() >= entries || waiting.tasks > 0 || waiting.bytes >= GROUP_BYTES {
@@ -223,7 +224,8 @@ impl Queue {
         waiting.wanted = 0;
     }
 
-    /// Holds what comes for a topic, unless another one is held or a task waits. Gives back whether it does.
+    /// Starts holding back a topic's appends, unless another topic is held or a task is queued. Returns
+    /// whether it did.
     pub(super) fn hold(&self, topic: TopicId) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.held.is_some() || waiting.tasks > 0 {
@@ -240,13 +242,13 @@ impl Queue {
         true
     }
 
-    /// Has the writer settle what was written beside.
+    /// Passes the result of a bulk write to the main writer.
     pub(super) fn hand_back(&self, returned: Returned) {
         self.waiting.lock().returned = Some(returned);
         self.changed.notify_one();
     }
 
-    /// What was held comes next.
+    /// Moves the held appends to the front of the queue.
     pub(super) fn let_on(&self) {
         let mut waiting = self.waiting.lock();
         for append in waiting.held.take().into_iter().flat_map(|(_, held)| held).rev() {
@@ -254,14 +256,15 @@ impl Queue {
         }
     }
 
-    /// So many are about to be answered, after a sync that took so long, if they had one.
+    /// Records that `entries` appends are about to be acknowledged. `sync` is the duration of their sync, if
+    /// they had one.
     pub(super) fn expect_again(&self, entries: usize, sync: Option<Duration>) {
         let mut waiting = self.waiting.lock();
         let worth = sync.map_or(UNSYNCED_GATHER, |sync| (sync / GATHER_PART).min(LONGEST_GATHER));
         waiting.expected = ((entries + waiting.jobs.len()).min(GROUP_ENTRIES), worth);
     }
 
-    /// The room of a group that is done with.
+    /// Releases the capacity of a completed group.
     pub(super) fn give_back(&self, entries: usize, bytes: usize) {
         let mut waiting = self.waiting.lock();
         waiting.entries -= entries;
@@ -270,7 +273,7 @@ impl Queue {
 }
 
 impl Waiting {
-    /// What may go with `first` into one batch.
+    /// Builds a group from `first` and the following appends that fit into one batch.
     fn group(&mut self, first: Append) -> Work {
         let mut bytes = first.bytes.len();
         let mut appends = vec![first];

@@ -1,5 +1,5 @@
-//! The thread that syncs what nobody waits for, so that appends go on while files are written out. They still wait for
-//! the journal's sync, and a ledger that is closed waits for the files.
+//! Background sync thread for unsynced writes, so that appends continue while ledger files are synced.
+//! Appends still wait for the journal sync, and closing a ledger waits for the files.
 
 use std::io;
 use std::thread::{Builder, JoinHandle};
@@ -8,7 +8,7 @@ use crossbeam_channel::{Sender, bounded};
 
 use crate::store::StoreError;
 
-/// Dropping it waits for the sync that is under way.
+/// Handle to the sync thread. Dropping it waits for the sync in progress.
 pub(crate) struct Syncer(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Syncer {
@@ -17,18 +17,18 @@ impl Syncer {
         let work = move || {
             for () in asked {
                 if let Err(error) = sync() {
-                    tracing::warn!(%error, "what was written lately is not synced until the store is open again");
+                    tracing::warn!(%error, "background sync failed; recent writes stay unsynced until the store is reopened");
                 }
             }
         };
         Ok(Self(Some((ask, Builder::new().name("weir-sync".to_owned()).spawn(work)?))))
     }
 
-    /// Begins a sync, once the one before has ended: a disk that does not keep up holds the writer back, and what a crash
-    /// may take does not grow.
+    /// Starts a sync after the previous one has finished. A slow disk thus applies backpressure to the
+    /// writer, which bounds the data that a power failure can lose.
     pub(super) fn sync(&self) {
         if self.0.as_ref().is_none_or(|(ask, _)| ask.send(()).is_err()) {
-            tracing::error!("nothing is synced in its own time any more: that thread has panicked");
+            tracing::error!("background syncing has stopped because its thread panicked");
         }
     }
 }
@@ -37,7 +37,7 @@ impl Drop for Syncer {
     fn drop(&mut self) {
         if let Some((ask, thread)) = self.0.take() {
             drop(ask);
-            // A panic is in the log.
+            // A panic has already been logged.
             let _ = thread.join();
         }
     }

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Ledgers 0, 1, 2, … of these sizes.
+/// Returns ledgers 0, 1, 2, … with the given sizes.
 fn sized(sizes: &[u64]) -> Vec<LedgerSize> {
     (0..).zip(sizes).map(|(ledger, &bytes)| LedgerSize { ledger, bytes }).collect()
 }
@@ -15,17 +15,17 @@ fn check(sizes: &[u64], threshold: u64, first_kept: Option<u64>) {
 const THREE: [u64; 3] = [1000, 2000, 3000];
 
 #[test]
-fn vectors_of_pulsars_own_tests() {
+fn matches_pulsar_test_vectors() {
     check(&THREE, i64::MAX as u64, None);
     check(&THREE, 0, Some(2));
     check(&THREE, 1000, Some(2));
     check(&THREE, 5000, Some(1));
-    // Of the test of the command line: what the last ledger holds is said beside.
+    // From Pulsar's command-line test, where the size of the last ledger is passed separately.
     assert_eq!(plan(sized(&THREE), 0, 1024), Plan::Trigger(Before { ledger: 2 }));
 }
 
 #[test]
-fn the_sum_has_to_exceed_the_threshold() {
+fn sum_must_exceed_the_threshold() {
     for (threshold, first_kept) in
         [(2999, Some(2)), (3000, Some(2)), (4999, Some(2)), (5999, Some(1)), (6000, None), (u64::MAX, None)]
     {
@@ -34,11 +34,11 @@ fn the_sum_has_to_exceed_the_threshold() {
 }
 
 #[test]
-fn the_newest_ledger_stays_whatever_its_size() {
+fn newest_ledger_is_never_offloaded() {
     check(&[7], 0, Some(0));
     check(&[7], 7, None);
     check(&[1, 1_000_000], 10, Some(1));
-    // The open one has just begun: what was closed goes.
+    // The open ledger is still empty, so the closed one is offloaded.
     check(&[5, 0], 4, Some(1));
     check(&[0], 0, None);
     check(&[0, 0, 0], 0, None);
@@ -46,13 +46,13 @@ fn the_newest_ledger_stays_whatever_its_size() {
 }
 
 #[test]
-fn sizes_beyond_64_bits_are_more_than_any_threshold() {
+fn size_sum_saturates_at_64_bits() {
     check(&[u64::MAX, u64::MAX, 1], u64::MAX - 1, Some(2));
     check(&[u64::MAX, u64::MAX], u64::MAX, None);
 }
 
 #[test]
-fn a_plan_tells_no_data_from_nothing_to_do() {
+fn plan_distinguishes_no_data_from_nothing_to_offload() {
     let topic = "persistent://public/default/t";
     for (plan, line) in [
         (plan(Vec::new(), 0, 0), "Topic doesn't have any data".to_owned()),
@@ -72,14 +72,14 @@ fn closed(ledger: u64, bytes: u64) -> Closed {
 }
 
 #[test]
-fn one_segment_and_threshold_zero_moves_nothing() {
+fn single_open_ledger_is_not_offloaded_at_threshold_zero() {
     let open = Closed { closed_at: None, ..closed(4, 500) };
     let position = before(&[LedgerSize { ledger: 4, bytes: 500 }], 0).unwrap();
     assert_eq!(candidates(&[open], position.ledger), []);
 }
 
 #[test]
-fn an_offload_takes_closed_filled_ledgers_that_lie_wholly_before() {
+fn candidates_are_closed_non_empty_ledgers_before_the_boundary() {
     let ledgers = [
         closed(1, 10),
         Closed { offloaded: true, ..closed(2, 10) },
@@ -88,14 +88,14 @@ fn an_offload_takes_closed_filled_ledgers_that_lie_wholly_before() {
         Closed { closed_at: None, ..closed(7, 10) },
     ];
     assert_eq!(candidates(&ledgers, 7), [1, 4]);
-    assert_eq!(candidates(&ledgers, u64::MAX), [1, 4], "the open one never goes");
+    assert_eq!(candidates(&ledgers, u64::MAX), [1, 4], "the open ledger is never a candidate");
     assert_eq!(candidates(&ledgers, 4), [1]);
-    assert_eq!(candidates(&ledgers, 5), [1, 4], "a number between two ledgers is a position, too");
+    assert_eq!(candidates(&ledgers, 5), [1, 4], "the boundary need not be an existing ledger");
     assert_eq!(candidates(&ledgers, 0), []);
 }
 
 #[test]
-fn negative_is_off_zero_is_at_once_positive_is_beyond() {
+fn size_threshold_handles_negative_zero_and_positive_values() {
     let ledgers =
         [closed(1, 100), closed(2, 100), closed(3, 100), Closed { closed_at: None, ..closed(4, 70) }];
     let check = |bytes, expected: &[u64]| {
@@ -112,7 +112,7 @@ fn negative_is_off_zero_is_at_once_positive_is_beyond() {
 }
 
 #[test]
-fn age_counts_from_the_closing() {
+fn age_is_measured_from_the_close_time() {
     let ledgers = [closed(1, 100), closed(2, 100), Closed { closed_at: None, ..closed(3, 100) }];
     let check = |seconds, now, expected: &[u64]| {
         assert_eq!(due(&ledgers, Automatic::from_policy(-1, seconds), now), expected, "{seconds} at {now}");
@@ -122,21 +122,22 @@ fn age_counts_from_the_closing() {
     check(10, 12_000, &[1, 2]);
     check(0, 2000, &[1, 2]);
     check(i64::MAX, u64::MAX, &[]);
-    // A clock that was set back makes nothing old.
+    // If the clock goes backwards, no ledger is due.
     check(1, 0, &[]);
 }
 
 #[test]
-fn what_is_offloaded_counts_and_does_not_go_twice() {
+fn offloaded_ledgers_count_towards_the_size_but_are_not_due() {
     let ledgers = [closed(1, 100), Closed { offloaded: true, ..closed(2, 100) }, closed(3, 100)];
     assert_eq!(due(&ledgers, Automatic { bytes: Some(150), seconds: None }, 0), [1]);
     assert_eq!(due(&ledgers, Automatic { bytes: Some(0), seconds: Some(0) }, 10_000), [1, 3]);
 }
 
 proptest! {
-    /// What is offloaded is only ever too much, and what stays fits, except a newest ledger that never would.
+    /// No more is offloaded than necessary, and the remainder fits unless it is a single oversized newest
+    /// ledger.
     #[test]
-    fn what_stays_fits_and_one_more_would_not(
+    fn boundary_retains_as_many_ledgers_as_fit(
         sizes in proptest::collection::vec(0_u64..100, 0..12),
         threshold in 0_u64..600,
     ) {
@@ -156,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn a_larger_threshold_never_offloads_more(
+    fn larger_threshold_never_offloads_more(
         sizes in proptest::collection::vec(0_u64..100, 1..12),
         (small, large) in (0_u64..600, 0_u64..600).prop_map(|(a, b)| (a.min(b), a.max(b))),
     ) {
