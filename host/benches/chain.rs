@@ -1,9 +1,10 @@
-//! What judging costs from a stored entry on, and through a chain: against a direct call of the same function.
+//! Filter chain benchmark: the cost of evaluating a stored entry through a chain, compared with a direct call
+//! of the same function.
 //!
-//! Entries are opened by the decoder that the broker is handed, and judged by the chains of `weir-filter`, as on
-//! a judging thread. The calls alone are measured by the bench `judge` of `weir-extension`.
+//! Entries are decoded by the broker's decoder and evaluated by `weir-filter` chains, as on a filter worker.
+//! The `judge` bench of `weir-extension` measures the calls alone.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held.
+//! Run by `make bench`. Exits with 1 if a target is missed.
 
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
@@ -23,38 +24,40 @@ use weir_wire::pulsar::entry::BatchBuilder;
 use weir_wire::pulsar::{MessageMetadata, SingleMessageMetadata};
 
 #[path = "../src/pulsar/decoder.rs"]
-#[expect(dead_code, reason = "what its tests share is compiled too, and they are not run here")]
+#[expect(dead_code, reason = "the decoder's test helpers are compiled but unused here")]
 mod decoder;
 #[path = "../extension/benches/shared/turns.rs"]
 mod turns;
 use turns::{Alternative, MESSAGES, Message, baseline, compare, median, messages, values};
 
-/// weir's own.
+/// The allocator that the weir binary uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How many times as many messages two workers judge as one does, at least.
+/// Minimum throughput of two workers, as a multiple of one worker's.
 const WORKERS_BAR: f64 = 1.9;
 
-/// Turns of one worker and of two, and how long each is.
+/// Number and duration of the rounds that compare one worker with two.
 const WORKERS_TURNS: usize = 61;
 const WORKERS_TURN: Duration = Duration::from_millis(40);
 
-/// Before a turn: the system begins two threads on one processor, and takes some milliseconds to move one.
+/// Warm-up before each round. The OS starts both threads on one CPU and takes a few milliseconds to migrate
+/// one.
 const WORKERS_SETTLE: Duration = Duration::from_millis(30);
 
-/// Of each message.
+/// Payload size of each message.
 const PAYLOAD: usize = 1024;
 
-/// The filters of a chain of three: each reads two properties, and gets what the one before it accepts.
+/// The chain of three filters. Each reads two properties and receives the messages that the previous one
+/// accepted.
 const THREE: [&str; 3] = ["urgent-west", "urgent-number", "urgent-west"];
 
 fn class(file: &str) -> ClassName {
     let class = if file == "urgent-west" { "demo.UrgentWest" } else { "demo.UrgentNumber" };
-    ClassName::new(class).expect("a class name")
+    ClassName::new(class).expect("valid class name")
 }
 
-/// Artifacts of one form in force, and chains of them.
+/// Registered extensions of one artifact type (native or component), from which chains are built.
 struct Form {
     extensions: Arc<Extensions>,
     topic: TopicName,
@@ -63,19 +66,19 @@ struct Form {
 
 impl Form {
     fn new(guests: &Path, extension: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        // On a busy machine a thread may wait longer than a message may take.
+        let folder = tempfile::tempdir().expect("create a temporary directory");
+        // On a busy machine, scheduling delays can exceed the default per-message deadline.
         let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
-        // What is measured is the code that is in force in the long run.
+        // Measure the optimized code that runs in steady state.
         let options = Options { winch_from: usize::MAX, ..Options::new(folder.path().to_owned(), limits) };
-        let extensions = Extensions::open(options, Vec::new()).expect("a table of extensions");
+        let extensions = Extensions::open(options, Vec::new()).expect("open the extension registry");
         for file in &THREE[..2] {
             let path = guests.join(format!("{file}.{extension}"));
             let registered = extensions.register(Source::File(path.clone()));
             registered
                 .unwrap_or_else(|error| panic!("{}: {error} (run `make guests` first)", path.display()));
         }
-        let topic = TopicName::new("t").expect("a topic's name");
+        let topic = TopicName::new("t").expect("valid topic name");
         Self { extensions, topic, _folder: folder }
     }
 
@@ -89,12 +92,12 @@ impl Form {
             on_failure: OnFailure::Withhold,
             origin: Origin::Rest,
         };
-        bindings.put(binding, []).expect("a binding");
-        bindings.chain(&self.topic, "s").expect("a chain")
+        bindings.put(binding, []).expect("add the binding");
+        bindings.chain(&self.topic, "s").expect("the topic has a chain")
     }
 }
 
-/// How many messages of a batch a chain accepts.
+/// Returns the number of accepted messages in a batch.
 fn accepted(judgement: &Judgement) -> usize {
     match judgement {
         Judgement::Judged(outcomes) => outcomes.iter().filter(|outcome| **outcome == Outcome::Accept).count(),
@@ -102,7 +105,7 @@ fn accepted(judgement: &Judgement) -> usize {
     }
 }
 
-/// A worker that judges borrowed pairs, all in one batch.
+/// Returns a workload that evaluates borrowed property pairs as one batch.
 fn judging<'a>(chain: Arc<Chain>, messages: &'a [Message<'a>]) -> impl FnMut() -> usize + 'a {
     let mut worker = Worker::default();
     move || {
@@ -116,7 +119,7 @@ fn judging<'a>(chain: Arc<Chain>, messages: &'a [Message<'a>]) -> impl FnMut() -
     }
 }
 
-/// A worker that judges an entry.
+/// Returns a workload that decodes and evaluates an entry.
 fn from_entry<'a>(
     chain: Arc<Chain>,
     topic: &'a TopicName,
@@ -126,7 +129,7 @@ fn from_entry<'a>(
     let mut worker = Worker::default();
     move || {
         let pinned = chain.pin();
-        let opened = decoder.open(entry).expect("an entry");
+        let opened = decoder.open(entry).expect("decode the entry");
         let mut view = worker.view(&pinned);
         opened.view(topic, &mut view);
         let judgement = worker.judge(&pinned, &view);
@@ -135,7 +138,7 @@ fn from_entry<'a>(
     }
 }
 
-/// An entry that is open, and its topic.
+/// A decoded entry and its topic.
 struct Open<'a>(&'a dyn OpenedEntry, &'a TopicName);
 
 impl Rows for Open<'_> {
@@ -144,7 +147,7 @@ impl Rows for Open<'_> {
     }
 }
 
-/// A worker that views an entry for one of so many subscriptions after the other.
+/// Returns a workload that builds the view of an entry for each of `subscriptions` subscriptions in rotation.
 fn viewing(chain: Arc<Chain>, open: Open<'_>, subscriptions: usize) -> impl FnMut() -> usize {
     let (mut worker, mut shared, mut nth) = (Worker::default(), SharedView::new(MESSAGES), 0);
     move || {
@@ -163,7 +166,7 @@ fn viewing(chain: Arc<Chain>, open: Open<'_>, subscriptions: usize) -> impl FnMu
     }
 }
 
-/// The messages as a producer sends them: one batch, not compressed.
+/// Encodes the messages as a producer does: one uncompressed batch.
 fn entry_of(messages: &[Message<'_>]) -> Bytes {
     let mut batch = BatchBuilder::new();
     for (nth, message) in messages.iter().enumerate() {
@@ -177,13 +180,13 @@ fn entry_of(messages: &[Message<'_>]) -> Bytes {
         publish_time: 1_700_000_000_000,
         ..MessageMetadata::default()
     };
-    batch.finish(metadata, CompressionType::None).expect("an entry without a codec")
+    batch.finish(metadata, CompressionType::None).expect("encode an uncompressed entry")
 }
 
-/// Makes what the `nth` of some threads does with each batch.
+/// Creates the per-batch workload of the thread with the given index.
 type Work<'a> = Box<dyn Fn(usize) -> Box<dyn FnMut() -> usize + 'a> + Sync + 'a>;
 
-/// Batches a second of so many threads at once.
+/// Returns the combined batches per second of `threads` concurrent threads.
 fn rate(threads: usize, worker: &Work<'_>) -> f64 {
     let begins = Instant::now() + WORKERS_SETTLE;
     let work = |nth| {
@@ -197,11 +200,12 @@ fn rate(threads: usize, worker: &Work<'_>) -> f64 {
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|nth| scope.spawn(move || work(nth))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("a worker judges")).sum()
+        threads.into_iter().map(|thread| thread.join().expect("worker thread panicked")).sum()
     })
 }
 
-/// How many times as much two threads do as one, for each kind of work; turn by turn.
+/// Returns the median speedup of two threads over one for each workload. The workloads alternate in each
+/// round.
 fn scaling(rows: &[(String, Work<'_>)]) -> Vec<f64> {
     let mut ratios = vec![Vec::new(); rows.len()];
     for _ in 0..WORKERS_TURNS {
@@ -212,7 +216,7 @@ fn scaling(rows: &[(String, Work<'_>)]) -> Vec<f64> {
     ratios.into_iter().map(median).collect()
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
     if std::env::var_os(CHILD).is_some() {
         return child_main();
@@ -224,41 +228,42 @@ fn main() -> ExitCode {
     let messages = messages(&values);
     let entry = entry_of(&messages);
     let decoder = decoder::PulsarEntries::new(5 << 20);
-    let opened = decoder.open(&entry).expect("an entry");
+    let opened = decoder.open(&entry).expect("decode the entry");
     let forms =
         [("native", "so"), ("component", "wasm")].map(|(form, file)| (form, Form::new(&guests, file)));
 
     let mut alternatives = vec![
         baseline(&messages),
-        Alternative::new("opening the entry", MESSAGES, || {
-            usize::from(decoder.open(&entry).expect("an entry").is_empty())
+        Alternative::new("entry decoding", MESSAGES, || {
+            usize::from(decoder.open(&entry).expect("decode the entry").is_empty())
         }),
     ];
     for (form, of) in &forms {
         let named = |what: &str| format!("{form}, {what}");
         let one = of.chain(&THREE[..1]);
         alternatives.push(Alternative::new(
-            &named("a chain of one"),
+            &named("chain of one"),
             MESSAGES,
             judging(one.clone(), &messages),
         ));
         let three = judging(of.chain(&THREE), &messages);
-        alternatives.push(Alternative::new(&named("a chain of three"), MESSAGES, three));
-        for (what, subscriptions) in [("of an open entry", 1), ("shared by 2", 2), ("shared by 10", 10)] {
+        alternatives.push(Alternative::new(&named("chain of three"), MESSAGES, three));
+        for (what, subscriptions) in [("of a decoded entry", 1), ("shared by 2", 2), ("shared by 10", 10)] {
             let view = viewing(one.clone(), Open(&*opened, &of.topic), subscriptions);
             alternatives.push(Alternative::new(&named(&format!("view {what}")), MESSAGES, view));
         }
         let entry = from_entry(one, &of.topic, &decoder, &entry);
-        alternatives.push(Alternative::new(&named("from the entry on"), MESSAGES, entry));
+        alternatives.push(Alternative::new(&named("including decoding"), MESSAGES, entry));
     }
     let mut held = compare(alternatives);
 
-    println!("messages a second of two workers, as many times as of one; median of {WORKERS_TURNS} turns\n");
+    println!("throughput of two workers relative to one; median of {WORKERS_TURNS} rounds\n");
     let messages = &messages;
     let mut rows: Vec<(String, Work<'_>)> =
         vec![("direct call".into(), Box::new(|_| baseline(messages).run))];
     for (form, of) in &forms {
-        // Two subscriptions with one filter: each is judged by one worker at a time. Pulls of a RocketMQ group are not.
+        // Two subscriptions with the same filter each have their own chain, used by one worker at a time. The
+        // pulls of a RocketMQ group share one chain concurrently.
         for (whose, n_chains) in [("two subscriptions", 2), ("one group", 1)] {
             let chains = [(); 2].map(|()| of.chain(&THREE[..1]));
             let work: Work<'_> =
@@ -270,7 +275,7 @@ fn main() -> ExitCode {
     println!("{:<34}{:>23.2}x", rows[0].0, ratios[0]);
     for ((name, _), ratio) in rows.iter().zip(ratios).skip(1) {
         held &= ratio >= WORKERS_BAR;
-        let verdict = if ratio >= WORKERS_BAR { "held" } else { "NOT HELD" };
+        let verdict = if ratio >= WORKERS_BAR { "met" } else { "NOT MET" };
         println!("{name:<34}{ratio:>23.2}x  at least {WORKERS_BAR}x {verdict}");
     }
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -1,7 +1,8 @@
-//! What tag and SQL92 filters cost a message, with and without building the view of the batch.
+//! Built-in filter benchmark: the per-message cost of tag and SQL92 filters, with and without building the
+//! batch view.
 //!
-//! A message is seven borrowed pairs of name and value, a batch 256 of them. Run by `make bench`; exits with 1
-//! when the bar is not held.
+//! A message is seven borrowed name-value pairs, and a batch has 256 messages. Run by `make bench`. Exits
+//! with 1 if the target is missed.
 
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -11,21 +12,21 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use weir_extension::{ClassName, Extensions, Field, Kind, MessageFilter, Messages, Verdict};
 
-/// The most that an SQL92 expression of three terms may take, in nanoseconds a message, the view included.
+/// Target for an SQL92 expression of three terms, in nanoseconds per message, including building the view.
 const SQL92_BAR: f64 = 60.0;
 
-/// How many turns each alternative has, and how long one is to take.
+/// Number of rounds for each case, and the intended duration of a round.
 const TURNS: usize = 31;
 const TURN: Duration = Duration::from_millis(5);
 
-/// Messages in rotation: few enough to stay in the cache.
+/// Number of distinct messages. Small enough to stay in the CPU cache.
 const MESSAGES: usize = 256;
 
 const NAMES: [&str; 7] = ["tenant", "region", "order-id", "priority", "source", "trace", "TAGS"];
 
 type Message<'a> = Vec<(&'a str, &'a str)>;
 
-/// Values of the properties of each message.
+/// Generates the property values of each message.
 fn values() -> Vec<[String; 7]> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut below = |n: u64| {
@@ -51,9 +52,9 @@ fn values() -> Vec<[String; 7]> {
 
 fn filter(class: &str, config: &Value) -> (Box<dyn MessageFilter>, Arc<[Field]>) {
     let extensions = Extensions::with_builtins(weir_filter::builtins());
-    let class = ClassName::new(class).expect("it is a class name");
-    let configured = extensions.configured(&class, Kind::Filter, Some(config)).expect("it can be configured");
-    (configured.filter().expect("an instance can be made"), Arc::clone(configured.reads()))
+    let class = ClassName::new(class).expect("valid class name");
+    let configured = extensions.configured(&class, Kind::Filter, Some(config)).expect("valid configuration");
+    (configured.filter().expect("create an instance"), Arc::clone(configured.reads()))
 }
 
 fn fill<'a>(view: &mut Messages<'a>, messages: &[Message<'a>]) {
@@ -61,7 +62,7 @@ fn fill<'a>(view: &mut Messages<'a>, messages: &[Message<'a>]) {
     view.fill_properties(first, messages.iter().map(Vec::as_slice));
 }
 
-/// Judges all messages and gives back how many pass.
+/// Evaluates all messages and returns the number accepted.
 fn judge(
     filter: &mut dyn MessageFilter,
     view: &Messages<'_>,
@@ -69,11 +70,11 @@ fn judge(
     rows: &[u32],
 ) -> usize {
     verdicts.clear();
-    filter.judge(view, rows, verdicts).expect("it judges all messages");
+    filter.judge(view, rows, verdicts).expect("evaluate the batch");
     verdicts.iter().filter(|verdict| **verdict == Verdict::Accept).count()
 }
 
-/// Nanoseconds a message: the least and the median of all turns.
+/// Returns the minimum and the median over all rounds, in nanoseconds per message.
 fn measure(mut run: impl FnMut() -> usize) -> (f64, f64) {
     let begun = Instant::now();
     let mut repeats = 0_u32;
@@ -94,7 +95,7 @@ fn measure(mut run: impl FnMut() -> usize) -> (f64, f64) {
     (times[0], times[TURNS / 2])
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
     let values = values();
     let messages: Vec<Message<'_>> = values
@@ -111,8 +112,8 @@ fn main() -> ExitCode {
         ("SQL92, BETWEEN, IN, NULL", "weir.Sql92", json!({ "expression": list }), None),
     ];
     let mut held = true;
-    println!("ns a message, batch of {MESSAGES}\n");
-    println!("{:<28}{:>8}{:>9}{:>9}{:>14}  bar", "", "passes", "least", "median", "view is there");
+    println!("ns per message, batch of {MESSAGES}\n");
+    println!("{:<28}{:>8}{:>9}{:>9}{:>14}  target", "", "passes", "min", "median", "view prebuilt");
     for (name, class, config, bar) in cases {
         let (mut filter, fields) = filter(class, &config);
         let mut verdicts = Vec::with_capacity(MESSAGES);
@@ -122,17 +123,17 @@ fn main() -> ExitCode {
         let (_, shared) = measure(|| judge(&mut *filter, &there, &mut verdicts, &rows));
         let mut view = Some(Messages::new(fields));
         let (least, median) = measure(|| {
-            let mut filled = view.take().expect("put back below");
+            let mut filled = view.take().expect("the previous iteration restored the view");
             fill(&mut filled, &messages);
             let passed = judge(&mut *filter, &filled, &mut verdicts, &rows);
             view = Some(filled.recycle());
             passed
         });
         let bar = match bar {
-            Some(bar) if median <= bar => format!("{bar} ns held"),
+            Some(bar) if median <= bar => format!("{bar} ns met"),
             Some(bar) => {
                 held = false;
-                format!("{bar} ns NOT HELD")
+                format!("{bar} ns NOT MET")
             }
             None => String::new(),
         };

@@ -1,4 +1,5 @@
-//! A binding: (topic or pattern, subscription) to an ordered list of filters and a failure policy.
+//! Bindings: each maps a topic or pattern, and a subscription, to an ordered list of filters and a failure
+//! policy.
 
 use std::fmt;
 
@@ -8,174 +9,174 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use weir_extension::{ClassName, TopicName, Unavailable, check_config_limits};
 
-/// The most filters that one binding may name.
+/// Maximum number of filters in one binding.
 pub const MAX_FILTERS: usize = 32;
 
-/// The longest pattern of a binding, in bytes.
+/// Maximum length of a binding's pattern, in bytes.
 pub const MAX_PATTERN_BYTES: usize = 1024;
 
-/// The longest subscription of a binding, in bytes.
+/// Maximum length of a binding's subscription name, in bytes.
 pub const MAX_SUBSCRIPTION_BYTES: usize = 4096;
 
-/// The longest RocketMQ topic and group names, in bytes. Source: RocketMQ `Validators`.
+/// Maximum lengths of RocketMQ topic and group names, in bytes. Source: RocketMQ `Validators`.
 const MAX_ROCKETMQ_TOPIC_BYTES: usize = 127;
 const MAX_ROCKETMQ_GROUP_BYTES: usize = 255;
 
-/// The longest topic and subscription together, as JSON strings. They form the key of the stored binding, which has
-/// at most 32 KiB; only names full of escaped characters get there.
+/// Maximum combined length of topic and subscription as JSON strings. They form the key of the stored
+/// binding, which is limited to 32 KiB. Only names full of escaped characters reach this limit.
 const MAX_SCOPE_BYTES: usize = 31 * 1024;
 
-/// The most bindings that are kept. The table is copied at each change: at this many, in about a
-/// millisecond.
+/// Maximum number of bindings. Every change copies the table, which takes about a millisecond at this size.
 pub const MAX_BINDINGS: usize = 10_000;
 
-/// Which topics a binding covers.
+/// The topics that a binding covers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
-    /// One topic, by its base name: all its partitions are covered.
+    /// One topic, by its base name, including all its partitions.
     Topic(TopicName),
-    /// All topics whose whole base name, domain dropped, matches this regular expression (in the syntax of
-    /// Rust's `regex`). `persistent://` or `non-persistent://` at its start keeps it to that domain.
+    /// All topics whose entire base name, without the domain, matches this regular expression (Rust `regex`
+    /// syntax). A `persistent://` or `non-persistent://` prefix restricts it to that domain.
     Pattern(String),
-    /// One RocketMQ topic, as one of its groups sees it: `topic@group`. It has no subscription besides.
+    /// One RocketMQ consumer group on one topic, as `topic@group`. Such a binding has no subscription.
     Group(String),
 }
 
-/// What becomes of a message that a filter breaks on.
+/// Failure policy: how to handle a message on which a filter fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnFailure {
-    /// The filter that broke counts as having accepted it: it goes on to the next one, or is delivered.
+    /// Treat the message as accepted by the failed filter. It goes to the next filter, or is delivered.
     Deliver,
-    /// It is judged again, with growing pauses.
+    /// Withhold the message and evaluate it again with increasing backoff.
     #[default]
     Withhold,
-    /// It is acknowledged for good, as long as the filter works otherwise: while it breaks on everything,
-    /// nothing is acknowledged.
+    /// Acknowledge the message permanently, provided that the filter works on other messages. Nothing is
+    /// acknowledged while the filter fails on every message.
     Discard,
 }
 
-/// One filter of a binding. Reads as `"class"` or as `{ class = "class", config = { … } }`.
+/// One filter of a binding. Deserializes from `"class"` or `{ class = "class", config = { … } }`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct FilterRef {
-    /// Its class name.
+    /// The filter's class name.
     pub class: ClassName,
-    /// Its configuration here; without one, that of its class.
+    /// The configuration for this binding. If `None`, the class's configuration applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<Value>,
 }
 
-/// Who wrote a binding down.
+/// Where a binding was defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Origin {
-    /// The configuration file: REST cannot change it.
+    /// The configuration file. The REST API cannot change such a binding.
     File,
-    /// REST or the command line.
+    /// The REST API or the command line.
     Rest,
 }
 
-/// A rule: which filters stand between these topics and this subscription.
+/// A rule that applies filters to the messages of some topics and subscriptions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Binding {
-    /// Which topics: a member `topic` or `pattern`.
+    /// The covered topics, serialized as a `topic`, `pattern` or `group` field.
     #[serde(flatten)]
     pub target: Target,
-    /// Which subscription; all of the topic's without one.
+    /// The covered subscription, or `None` for all subscriptions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
-    /// The filters, in the order in which they are asked. Not empty.
+    /// The filters, in evaluation order. Never empty.
     pub filters: Vec<FilterRef>,
-    /// What becomes of messages that break a filter.
+    /// The policy for messages on which a filter fails.
     #[serde(default)]
     pub on_failure: OnFailure,
-    /// Who wrote it down.
+    /// Where the binding was defined.
     pub origin: Origin,
 }
 
-/// Why a binding was refused; the table is as it was.
+/// Reason for rejecting a binding. The table is left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindingError {
-    /// It names no filter.
+    /// The filter list is empty.
     #[error("a binding needs at least one filter")]
     NoFilter,
-    /// Entry filters were to be set, and none was named. Source: Pulsar's words.
+    /// A request to set entry filters named none. The message is copied from Pulsar.
     #[error("entryFilterNames can't be empty. To remove entry filters use the remove method.")]
     NoEntryFilter,
-    /// An entry filter is not registered. Source: Pulsar's words.
+    /// An entry filter is not registered. The message is copied from Pulsar.
     #[error("Entry filter '{name}' not found")]
     UnknownEntryFilter {
-        /// What was named, cut to 200 characters.
+        /// The requested name, truncated to 200 characters.
         name: String,
     },
-    /// It names too many filters.
-    #[error("a binding may name {MAX_FILTERS} filters, this one names {count}")]
+    /// The binding has more than [`MAX_FILTERS`] filters.
+    #[error("the binding has {count} filters; the limit is {MAX_FILTERS}")]
     TooManyFilters {
-        /// How many it names.
+        /// The number of filters.
         count: usize,
     },
-    /// It names one partition of a topic.
-    #[error("{topic} is one partition; bind {}, which covers all of them", topic.base())]
+    /// The target is a single partition of a topic.
+    #[error("{topic} is a single partition; bind {}, which covers all partitions", topic.base())]
     OnePartition {
-        /// What it names.
+        /// The partition name.
         topic: TopicName,
     },
-    /// Its subscription is empty or too long.
-    #[error("a subscription has 1 to {MAX_SUBSCRIPTION_BYTES} bytes, this one has {length}")]
+    /// The subscription name is empty or too long.
+    #[error("the subscription name has {length} bytes; it must have 1 to {MAX_SUBSCRIPTION_BYTES}")]
     BadSubscription {
-        /// Its length in bytes.
+        /// The length of the name, in bytes.
         length: usize,
     },
-    /// It names a RocketMQ group in another form, or a subscription beside it.
-    #[error("{group:?} is no RocketMQ group on a topic; expected TOPIC@GROUP, and no subscription")]
+    /// A RocketMQ group target is malformed or is combined with a subscription.
+    #[error("invalid RocketMQ group binding {group:?}: expected TOPIC@GROUP and no subscription")]
     BadGroup {
-        /// What it names.
+        /// The target as given.
         group: String,
     },
-    /// Its topic, group or subscription is one that no filter could ever apply to, or that cannot be stored.
+    /// No filter could ever apply to the topic, group or subscription, or its name cannot be stored.
     #[error("{0}")]
     BadScope(String),
     /// A filter's configuration exceeds a limit.
-    #[error("the configuration of {class} is refused: {reason}")]
+    #[error("invalid configuration for {class}: {reason}")]
     BadConfig {
         /// The filter's class.
         class: ClassName,
-        /// The limit that it exceeds.
+        /// The exceeded limit.
         reason: String,
     },
-    /// Its pattern is empty, too long, no regular expression, or too large once compiled.
-    #[error("pattern {pattern:?} cannot be used: {reason}")]
+    /// The pattern is empty, too long, not a regular expression, or too large when compiled.
+    #[error("invalid pattern {pattern:?}: {reason}")]
     BadPattern {
-        /// The pattern, cut to 200 characters.
+        /// The pattern, truncated to 200 characters.
         pattern: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
     /// Another pattern covers the same topic for the same subscription.
     #[error(
-        "patterns {pattern:?} and {other:?} both match {topic}; bind that topic by its name, or change one"
+        "patterns {pattern:?} and {other:?} both match {topic}; bind the topic by name, or change \
+             one of the patterns"
     )]
     Conflict {
-        /// The pattern that was to be bound.
+        /// The new pattern.
         pattern: String,
-        /// The one that is.
+        /// The existing pattern.
         other: String,
-        /// A topic that both match, without its domain; or the pattern, where they are the same.
+        /// A topic that both patterns match, or `the same topics` if they are equivalent.
         topic: String,
     },
-    /// The configuration file has this binding.
+    /// The binding is defined in the configuration file.
     #[error("{target} is bound under `bindings` in the configuration file and can be changed only there")]
     FixedByFile {
-        /// What is bound there.
+        /// The binding's target.
         target: Target,
     },
-    /// There are too many bindings.
-    #[error("there are {MAX_BINDINGS} bindings, no more are taken")]
+    /// The table already has [`MAX_BINDINGS`] bindings.
+    #[error("cannot add a binding: the limit of {MAX_BINDINGS} bindings has been reached")]
     TooManyBindings,
-    /// One of its filters is there, and is no filter or refuses this configuration.
+    /// A registered class in the binding is not a filter, or rejects its configuration.
     #[error(transparent)]
     Filter(#[from] Unavailable),
 }

@@ -1,4 +1,4 @@
-//! The table of bindings.
+//! The binding table.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -14,19 +14,19 @@ use crate::chain::{Chain, PauseReason};
 use crate::pattern::TopicPattern;
 use crate::shadow::Shadows;
 
-/// What candidates may have of one processor where nobody says, in millionths.
+/// Default CPU budget for shadow candidates, in millionths of one CPU.
 const DEFAULT_SHARE: u32 = 100_000;
 
-/// The table of bindings. Readers take it with one atomic load and never wait.
+/// The binding table. Readers take a snapshot with one atomic load and never block.
 ///
-/// A change copies the table (references, not bindings): that is for tables of thousands, changed by
-/// people. Finding a topic's chain is a look-up and, if no binding names the topic, one match a pattern;
-/// the chain is kept by its subscription, so that this is not on the path of a message.
+/// A change copies the table (references only), which suits thousands of bindings that operators change.
+/// Finding a topic's chain costs one lookup and, if no binding names the topic, one match per pattern. The
+/// subscription caches its chain, so this is not on the per-message path.
 pub struct Bindings {
     extensions: Arc<Extensions>,
     shadows: Arc<Shadows>,
     table: ArcSwap<Table>,
-    /// Held by whoever changes the table. Never across a call into an extension.
+    /// Serializes changes to the table. Never held across a call into an extension.
     changing: Mutex<()>,
 }
 
@@ -34,53 +34,53 @@ pub struct Bindings {
 struct Table {
     generation: u64,
     all: BTreeMap<(Target, Option<String>), Arc<Entry>>,
-    /// The bindings of each topic that is bound by its name.
+    /// Bindings that target a topic by name.
     topics: HashMap<TopicName, Vec<Arc<Entry>>>,
-    /// The bindings by pattern.
+    /// Bindings that target a pattern.
     patterns: Vec<Arc<Entry>>,
-    /// Those of RocketMQ groups, by `topic@group`.
+    /// Bindings of RocketMQ groups, by `topic@group`.
     groups: HashMap<String, Arc<Entry>>,
 }
 
-/// A binding in the table. It goes when the table has it no more.
+/// A binding in the table. Dropped when the binding is removed or replaced.
 pub(crate) struct Entry {
     binding: Arc<Binding>,
-    /// Of a target that is one.
+    /// The compiled pattern, if the target is a pattern.
     pattern: Option<TopicPattern>,
 }
 
 impl Bindings {
-    /// An empty table; `extensions` is where chains find their filters.
+    /// Creates an empty table whose chains resolve their filters in `extensions`.
     pub fn new(extensions: Arc<Extensions>) -> Self {
         let shadows = Shadows::new(extensions, DEFAULT_SHARE);
         Self::with_shadows(shadows)
     }
 
-    /// As [`new`](Self::new), with these candidates, which bring the table that they are for.
+    /// Creates an empty table with the given shadow candidates, and uses their extension registry.
     pub fn with_shadows(shadows: Arc<Shadows>) -> Self {
         let extensions = Arc::clone(shadows.extensions());
         Self { extensions, shadows, table: ArcSwap::default(), changing: Mutex::default() }
     }
 
-    /// Where chains find their filters.
+    /// Returns the registry in which chains resolve their filters.
     pub fn extensions(&self) -> &Arc<Extensions> {
         &self.extensions
     }
 
-    /// The candidates that judge beside.
+    /// Returns the candidates that run in shadow mode.
     pub fn shadows(&self) -> &Arc<Shadows> {
         &self.shadows
     }
 
-    /// Sets the binding of this target and subscription, replacing the one there was.
+    /// Sets the binding for a target and subscription, replacing any existing one.
     ///
-    /// Filters that are registered are configured, which may take a while: not for async threads. One
-    /// that is not registered yet is no error; delivery pauses until it is. Nor is one of the configuration
-    /// file that cannot be opened: whoever wrote the file has nothing to mend in it. `known_topics` are looked
-    /// through for one that this pattern and another both match.
+    /// Configures the filters that are registered, which can block, so do not call this on an async thread.
+    /// An unregistered filter is not an error: delivery pauses until it is registered. In a binding from the
+    /// configuration file, a filter that cannot be loaded is not an error either, because the file is not at
+    /// fault. `known_topics` is searched for a topic that both this pattern and another one match.
     ///
     /// # Errors
-    /// See [`BindingError`]; the table is as it was then.
+    /// See [`BindingError`]. The table is left unchanged.
     pub fn put(
         &self,
         binding: Binding,
@@ -95,11 +95,12 @@ impl Bindings {
         Ok(())
     }
 
-    /// Sets many, as [`put`](Self::put) sets one, in one change: a thousand cost little more than one. What the
-    /// configuration file says, before there are topics.
+    /// Sets several bindings like [`put`](Self::put), but in one change, so a thousand cost little more than
+    /// one. Used for the bindings of the configuration file, before any topic exists.
     ///
     /// # Errors
-    /// See [`BindingError`], with the number of the binding, from 0 on; the table is as it was then.
+    /// Returns the zero-based index of the rejected binding and its [`BindingError`]. The table is left
+    /// unchanged.
     pub fn put_all(&self, bindings: impl IntoIterator<Item = Binding>) -> Result<(), (usize, BindingError)> {
         let checked = |(i, binding)| self.checked(binding).map_err(|error| (i, error));
         let entries: Vec<Entry> = bindings.into_iter().enumerate().map(checked).collect::<Result<_, _>>()?;
@@ -109,7 +110,7 @@ impl Bindings {
             let pattern = entry.pattern.is_some();
             let taken = table.check_conflicts(&entry, []).and_then(|()| table.insert(entry));
             let entry = taken.map_err(|error| (i, error))?;
-            // What the next one may be in conflict with.
+            // Later bindings are checked for conflicts with this pattern.
             if pattern {
                 table.patterns.push(entry);
             }
@@ -118,7 +119,7 @@ impl Bindings {
         Ok(())
     }
 
-    /// A binding of the right shape, whose filters take what it gives them.
+    /// Validates a binding's structure and checks that its filters accept their configurations.
     fn checked(&self, binding: Binding) -> Result<Entry, BindingError> {
         let entry = Entry::new(binding)?;
         entry.binding.check_new()?;
@@ -138,12 +139,12 @@ impl Bindings {
         Ok(entry)
     }
 
-    /// Takes up bindings that were taken before, in one change. For each one says what came of it, in their order.
+    /// Restores stored bindings in one change. Returns one result per binding, in order.
     ///
-    /// Its shape is checked and nothing else: a filter that refuses its configuration by now, or a topic
-    /// that another pattern matches too, pauses delivery, where a binding left out would let every
-    /// message through. It is refused when its shape is wrong, or the configuration file has this binding: then
-    /// the file's stands.
+    /// Only the structure is validated. If a filter now rejects its configuration, or another pattern matches
+    /// the same topic, delivery pauses; dropping the binding would let every message through. A binding is
+    /// rejected if it is malformed, or if the configuration file defines the same one, which takes
+    /// precedence.
     pub fn restore(&self, bindings: impl IntoIterator<Item = Binding>) -> Vec<Result<(), BindingError>> {
         let _changing = self.changing.lock();
         let mut table = Table::clone(&self.table.load());
@@ -155,10 +156,10 @@ impl Bindings {
         restored
     }
 
-    /// Takes a binding away; gives back whether there was one.
+    /// Removes a binding and returns whether it existed.
     ///
     /// # Errors
-    /// When the configuration file wrote it.
+    /// If the binding is defined in the configuration file.
     pub fn remove(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
         let _changing = self.changing.lock();
         let table = self.table.load();
@@ -177,27 +178,30 @@ impl Bindings {
         }
     }
 
-    /// All bindings, in order of target and subscription.
+    /// Returns all bindings, sorted by target and subscription.
     pub fn list(&self) -> Vec<Binding> {
         self.table.load().all.values().map(|entry| Binding::clone(&entry.binding)).collect()
     }
 
-    /// A number that grows whenever any binding changes: chains found under an older one are found anew.
+    /// Returns a counter that increases with every change. Chains from an older generation must be looked up
+    /// again.
     pub fn generation(&self) -> u64 {
         self.table.load().generation
     }
 
-    /// That number, and that of the extensions: what may judge has not changed as long as both are the same.
+    /// Returns the generations of the binding table and the extension registry. The applicable filters are
+    /// unchanged while both stay the same.
     pub fn generations(&self) -> (u64, u64) {
         (self.generation(), self.extensions().generation())
     }
 
-    /// The chain between a topic (or a partition of it) and a subscription: `None` where no binding covers
-    /// them. It is the caller's own, with what is known of its filters' failures; it is to be kept until
+    /// Returns a new chain for a topic (or partition) and subscription, or `None` if no binding covers them.
+    /// The chain holds its own circuit breaker state, so the caller should keep it until
     /// [`generation`](Self::generation) changes.
     ///
-    /// A topic's own binding beats a pattern, then a binding that names the subscription beats one that
-    /// does not. Where two patterns are left, the chain is one that is paused. A system topic has none.
+    /// A binding by topic name takes precedence over a pattern. After that, a binding that names the
+    /// subscription takes precedence over one that does not. If two patterns tie, the chain is paused. System
+    /// topics have no chain.
     pub fn chain(&self, topic: &TopicName, subscription: &str) -> Option<Arc<Chain>> {
         if topic.is_system() {
             return None;
@@ -234,12 +238,12 @@ impl Bindings {
         Some(Arc::new(chain))
     }
 
-    /// What binds exactly this target to every subscription.
+    /// Returns the binding for all subscriptions of exactly this target.
     pub fn of_all_subscriptions(&self, target: &Target) -> Option<Arc<Binding>> {
         self.table.load().all.get(&(target.clone(), None)).map(|entry| Arc::clone(&entry.binding))
     }
 
-    /// What stands between a topic and the subscriptions that no binding names.
+    /// Returns the binding that applies to those subscriptions of a topic that no binding names.
     pub fn applied_to_all_subscriptions(&self, topic: &TopicName) -> Option<Arc<Binding>> {
         if topic.is_system() {
             return None;
@@ -252,23 +256,23 @@ impl Bindings {
         found.next().map(|entry| Arc::clone(&entry.binding))
     }
 
-    /// The binding of a RocketMQ group, `topic@group`.
+    /// Returns the binding of a RocketMQ group, given as `topic@group`.
     pub(crate) fn of_group(&self, group: &str) -> Option<(Arc<Binding>, Weak<Entry>)> {
         self.table.load().groups.get(group).map(|entry| (Arc::clone(&entry.binding), Arc::downgrade(entry)))
     }
 
-    /// What any binding names this class as, and with which configurations.
+    /// Returns how the bindings use a class: its kind and configurations.
     pub fn usage(&self, class: &ClassName) -> Option<Usage> {
         usage_in(self.table.load().all.values().map(|entry| &*entry.binding), class)
     }
 
-    /// Puts a changed table in the place of the one that there is. `changing` is to be held.
+    /// Replaces the current table. The caller must hold `write_lock`.
     fn publish(&self, table: Table) {
         self.table.store(Arc::new(Table::of(table.all, table.generation + 1)));
     }
 }
 
-/// What these bindings name a class as, and with which configurations of their own.
+/// Returns how the given bindings use a class: its kind and their own configurations for it.
 pub fn usage_in<'a>(bindings: impl IntoIterator<Item = &'a Binding>, class: &ClassName) -> Option<Usage> {
     let named = bindings.into_iter().flat_map(|binding| &binding.filters);
     let mut named = named.filter(|filter| filter.class == *class).peekable();
@@ -276,7 +280,7 @@ pub fn usage_in<'a>(bindings: impl IntoIterator<Item = &'a Binding>, class: &Cla
     Some(Usage { configs: named.filter_map(|filter| filter.config.clone()).collect(), ..Kind::Filter.into() })
 }
 
-/// Those for exactly this subscription, or for all of them.
+/// Returns the entries for exactly this subscription, or those for all subscriptions if it is `None`.
 fn of_subscription<'a>(
     entries: impl Iterator<Item = &'a Arc<Entry>>,
     subscription: Option<&str>,
@@ -285,7 +289,7 @@ fn of_subscription<'a>(
 }
 
 impl Table {
-    /// Adds one to `all`; [`of`](Self::of) makes the rest of it.
+    /// Adds an entry to `all` only. [`build`](Self::build) creates the indexes.
     fn insert(&mut self, entry: Entry) -> Result<Arc<Entry>, BindingError> {
         let key = (entry.binding.target.clone(), entry.binding.subscription.clone());
         match self.all.get(&key) {
@@ -317,9 +321,9 @@ impl Table {
         table
     }
 
-    /// Refuses a pattern if another one, for the same subscription, is the same or matches one of the
-    /// topics that there are. Whether two expressions could ever meet is not asked: a topic that comes
-    /// into being later and is matched by both pauses its subscriptions.
+    /// Rejects a pattern if another pattern for the same subscription is equivalent, or if both match an
+    /// existing topic. Potential overlap is not analysed: if a topic that matches both is created later, its
+    /// subscriptions pause.
     fn check_conflicts(
         &self,
         entry: &Entry,
@@ -357,7 +361,7 @@ impl Table {
 }
 
 impl Entry {
-    /// Checks the shape of a binding.
+    /// Validates the structure of a binding.
     fn new(binding: Binding) -> Result<Self, BindingError> {
         match binding.filters.len() {
             0 => return Err(BindingError::NoFilter),

@@ -1,5 +1,7 @@
-//! When a filter breaks on everything, it is left alone for a while: judging a batch one message at a
-//! time, each until its deadline, is the most expensive way to learn nothing.
+//! Circuit breaker for filters that fail on every message.
+//!
+//! While it is open, the filter is not called. This avoids evaluating batches one message at a time, where
+//! each call may run until its deadline without producing a verdict.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,57 +9,58 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use weir_extension::{Broke, BrokeKind};
 
-/// After this many batches in a row of which every message broke alone, a filter rests; one that has never given a verdict
-/// after the first …
+/// Consecutive batches in which every message failed individually that open the breaker. One such batch is
+/// enough if the filter has never returned a verdict.
 const BATCHES: u32 = 3;
-/// … if they were at least this many messages …
+/// Minimum total number of messages in the failed batches for the breaker to open.
 pub(crate) const MESSAGES: usize = 32;
-/// … within this time: a few that are withheld, and tried again with growing pauses while nothing else
-/// comes, do not stop what may come after them.
+/// Period within which the failures must occur. It prevents a few withheld messages, retried with backoff on
+/// an idle topic, from opening the breaker and blocking later messages.
 const WITHIN: Duration = Duration::from_secs(300);
-/// Of a filter that has only broken for others, a subscription asks about a few messages, and after so many of the longest
-/// rests about all, as those few may have been to blame.
+/// A filter that has only failed for other subscriptions is tested on a few sample messages. At the maximum
+/// backoff, one attempt in this many uses the whole batch, in case the samples were at fault.
 const SAMPLES: u32 = 4;
-/// With the policy to discard, at most this many messages in a row are acknowledged of which none got a
-/// verdict, and none before the filter gave its first one: one that breaks on everything must not
-/// acknowledge a backlog, however slowly that comes in.
+/// With the `discard` policy, the maximum number of consecutive failed messages that are acknowledged. None
+/// are acknowledged before the filter's first verdict. A filter that fails on every message must not discard
+/// a backlog, however slowly the messages arrive.
 const DISCARDED_IN_A_ROW: usize = 8;
-/// The first rest; each further one is twice as long.
+/// Duration of the first open period. Each further one is twice as long.
 const FIRST_REST: Duration = Duration::from_secs(1);
-/// The longest rest.
 const LONGEST_REST: Duration = Duration::from_secs(60);
 
-/// What is known of one filter's failures between one topic and one subscription.
+/// Circuit breaker state of one filter for one topic and subscription.
 ///
-/// After a rest, one batch is a trial: if any of its messages gets a verdict, all is well again, if none
-/// does, the next rest is twice as long. Another version begins with a clean slate.
+/// After the backoff, the next batch is a probe (half-open state). If any of its messages gets a verdict, the
+/// breaker closes; otherwise the backoff doubles. A different filter version resets the state.
 #[derive(Debug, Default)]
 pub(crate) struct Breaker {
-    /// The [`Configured::id`](weir_extension::Configured::id) that the rest is about.
+    /// The [`Configured::id`](weir_extension::Configured::id) that the other fields refer to.
     filter: u64,
     batches: u32,
     messages: usize,
-    /// When the first of these batches broke.
+    /// Time of the first failed batch counted in `failed_batches`.
     since: Option<Instant>,
     rest: Option<Rest>,
-    /// It has given a verdict.
+    /// Whether the filter has returned a verdict.
     proven: bool,
-    /// Messages that broke alone since its last verdict, however long ago that was.
+    /// Messages that failed individually since the last verdict, without a time limit.
     unanswered: usize,
-    /// One of them has taken it until its deadline.
+    /// Whether one of those failures was a missed deadline.
     was_slow: bool,
 }
 
-/// A [`Breaker`] for all who judge by one chain. As long as its filter works, nobody locks it or writes to it.
+/// A [`Breaker`] shared by all workers that use one chain. It is neither locked nor written while the filter
+/// works.
 #[derive(Debug)]
 pub(crate) struct SharedBreaker {
-    /// The filter of which nothing is known but that it works, or [`NONE`]. Changes under the lock.
+    /// ID of the filter if it works and has no recorded failures, otherwise [`NO_FILTER`]. Written under the
+    /// lock.
     works: AtomicU64,
-    /// Held for moments, never across a call.
+    /// Held briefly, never across a filter call.
     breaker: Mutex<Breaker>,
 }
 
-/// No filter's id.
+/// Sentinel that is not the ID of any filter.
 const NONE: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -74,17 +77,17 @@ impl Default for SharedBreaker {
 }
 
 impl SharedBreaker {
-    /// What is known of a filter's failures; `None` if its last batch got a verdict.
+    /// Locks and returns the failure state, or returns `None` if the filter's last batch produced a verdict.
     pub(crate) fn failures(&self, filter: u64) -> Option<MutexGuard<'_, Breaker>> {
         (self.works.load(Ordering::Relaxed) != filter).then(|| self.lock())
     }
 
-    /// See [`Breaker::resting`].
+    /// See [`Breaker::remaining_backoff`].
     pub(crate) fn resting(&self, filter: u64, now: Instant) -> Option<(Duration, Broke)> {
         self.failures(filter)?.resting(filter, now)
     }
 
-    /// See [`Breaker::worked`].
+    /// See [`Breaker::record_success`].
     pub(crate) fn worked(&self, filter: u64) {
         if let Some(mut breaker) = self.failures(filter) {
             breaker.worked(filter);
@@ -92,7 +95,7 @@ impl SharedBreaker {
         }
     }
 
-    /// For whatever else there is to ask and tell.
+    /// Locks the breaker for any other query or update, which disables the lock-free fast path.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Breaker> {
         let breaker = self.breaker.lock();
         self.works.store(NONE, Ordering::Relaxed);
@@ -101,32 +104,33 @@ impl SharedBreaker {
 }
 
 impl Breaker {
-    /// How much longer the filter rests, and how it broke the last time; `None` if it may be called.
+    /// Returns the remaining backoff and the last failure while the breaker is open, or `None` if the filter
+    /// may be called.
     pub(crate) fn resting(&self, filter: u64, now: Instant) -> Option<(Duration, Broke)> {
         let rest = self.rest.as_ref().filter(|_| self.filter == filter)?;
         let left = rest.until.checked_duration_since(now).filter(|left| !left.is_zero())?;
         Some((left, rest.broke.clone()))
     }
 
-    /// Whether the filter, rather than the messages, may be to blame for what broke last: nothing is to be
-    /// acknowledged on its account then.
+    /// Returns whether the latest failures may be the filter's fault rather than the messages'. If so, they
+    /// must not cause any message to be discarded.
     pub(crate) fn doubts(&self) -> bool {
         !self.proven || self.unanswered > DISCARDED_IN_A_ROW
     }
 
-    /// Whether the last batch got no verdict at all; those that were judged again do not count, nor do a few
-    /// messages that a proven filter has failed on at once.
+    /// Returns whether the last batch produced no verdict. Retried batches do not count, nor do a few fast
+    /// failures of a filter that has worked before.
     pub(crate) fn has_just_broken(&self, filter: u64) -> bool {
         self.filter == filter && self.batches > 0 && (self.doubts() || self.was_slow)
     }
 
-    /// Whether it had to rest, and has given no verdict since.
+    /// Returns whether the breaker has opened and the filter has returned no verdict since.
     pub(crate) fn has_rested(&self, filter: u64) -> bool {
         self.filter == filter && self.rest.is_some()
     }
 
-    /// A few of many messages, other ones each time, by which to find out whether the filter breaks here as it has for others;
-    /// `None` if it is to be asked about all.
+    /// Picks three sample rows, different on each attempt, to test whether a filter that fails for other
+    /// subscriptions also fails here. Returns `None` if all rows should be evaluated.
     pub(crate) fn sample(&self, filter: u64, rows: &[u32]) -> Option<[u32; 3]> {
         let (rest, nth) = match self.filter == filter {
             true => (self.rest.as_ref(), self.batches as usize),
@@ -140,17 +144,19 @@ impl Breaker {
         Some([of(0), of(1), of(2)])
     }
 
-    /// A batch in which at least one message got a verdict.
+    /// Records a batch in which at least one message got a verdict.
     pub(crate) fn worked(&mut self, filter: u64) {
         *self = Self { filter, proven: true, ..Self::default() };
     }
 
-    /// A message from elsewhere got a verdict: the rest is over, and what breaks here is still not to be acknowledged.
+    /// Records a verdict on a probe message from elsewhere in the topic. Closes the breaker but keeps the
+    /// failure count, so the failing messages are still not discarded.
     pub(crate) fn worked_elsewhere(&mut self, filter: u64) {
         *self = Self { filter, proven: true, unanswered: self.unanswered, ..Self::default() };
     }
 
-    /// As [`broke`](Self::broke), of messages that had been judged before: only after a rest it counts.
+    /// Like [`batch_failure`](Self::batch_failure), for retried messages. Their failures count towards the
+    /// backoff only if the breaker has already opened.
     pub(crate) fn broke_again(
         &mut self,
         filter: u64,
@@ -168,7 +174,7 @@ impl Breaker {
         None
     }
 
-    /// A batch in which every message broke alone. Gives back how long the filter rests now, if it does.
+    /// Records a batch in which every message failed individually. Returns the backoff if the breaker opens.
     pub(crate) fn broke(
         &mut self,
         filter: u64,
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn after_some_of_the_longest_rests_all_messages_count() {
+    fn whole_batch_is_probed_periodically_at_max_backoff() {
         let (mut breaker, mut now) = (Breaker::default(), Instant::now());
         let rows: Vec<u32> = (0..64).collect();
         let mut sampled = Vec::new();
@@ -217,7 +223,7 @@ mod tests {
         }
         assert!(sampled[..7].iter().all(|is| *is), "{sampled:?}");
         assert_eq!(sampled[7..].iter().filter(|is| !**is).count(), 2, "{sampled:?}");
-        assert_eq!(breaker.sample(1, &rows[..3]), None, "so few are asked about as they are");
+        assert_eq!(breaker.sample(1, &rows[..3]), None, "a batch this small is not sampled");
     }
 
     fn seconds(n: u64) -> Duration {
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_rests_after_three_batches_and_longer_each_time() {
+    fn opens_after_three_failed_batches_with_doubling_backoff() {
         let (mut breaker, mut now) = (Breaker::default(), Instant::now());
         breaker.worked(1);
         assert_eq!(breaker.broke(1, 256, &trap(), now), None);
@@ -239,14 +245,14 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_never_worked_rests_at_once() {
+    fn opens_after_one_batch_if_filter_never_worked() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
-        assert_eq!(breaker.broke(1, MESSAGES - 1, &trap(), now), None, "a few messages say little");
+        assert_eq!(breaker.broke(1, MESSAGES - 1, &trap(), now), None, "too few messages to open the breaker");
         assert_eq!(breaker.broke(1, 1, &trap(), now), Some(FIRST_REST));
     }
 
     #[test]
-    fn one_bad_message_does_not_put_a_proven_filter_among_those_that_loop() {
+    fn fast_failure_of_working_filter_is_not_a_failed_batch() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
         breaker.worked(1);
         breaker.broke(1, 1, &trap(), now);
@@ -256,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn one_verdict_ends_it() {
+    fn one_verdict_closes_breaker() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
         for _ in 0..3 {
             breaker.broke(1, 256, &trap(), now);
@@ -267,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn one_message_tried_again_and_again_is_not_everything() {
+    fn repeated_failure_of_one_message_does_not_open() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
         for _ in 0..31 {
             assert_eq!(breaker.broke(1, 1, &trap(), now), None);
@@ -275,45 +281,45 @@ mod tests {
     }
 
     #[test]
-    fn a_few_messages_tried_again_for_hours_are_not_everything() {
+    fn failures_spread_over_hours_do_not_open() {
         let (mut breaker, mut now) = (Breaker::default(), Instant::now());
         for _ in 0..1000 {
             assert_eq!(breaker.broke(1, 3, &trap(), now), None);
             now += seconds(60);
         }
-        // What comes in a rush is, from the eleventh time on.
+        // Failures in quick succession open the breaker from the eleventh batch on.
         now += WITHIN;
         let rests = (0..12).filter_map(|_| breaker.broke(1, 3, &trap(), now));
         assert_eq!(rests.collect::<Vec<_>>(), [seconds(1), seconds(2)]);
     }
 
     #[test]
-    fn a_filter_is_in_doubt_until_it_works_and_after_a_few_failures() {
+    fn filter_is_suspect_before_first_verdict_and_after_consecutive_failures() {
         let (mut breaker, mut now) = (Breaker::default(), Instant::now());
         breaker.broke(1, 1, &trap(), now);
-        assert!(breaker.doubts(), "it has never given a verdict");
+        assert!(breaker.doubts(), "the filter has never returned a verdict");
         breaker.worked(1);
         for n in 1..100 {
-            // Slower than what lets it rest.
+            // Too infrequent to open the breaker.
             now += WITHIN * 2;
             assert_eq!(breaker.broke(1, 1, &trap(), now), None);
             assert_eq!(breaker.doubts(), n > DISCARDED_IN_A_ROW, "{n}");
         }
         breaker.worked(1);
         breaker.broke(1, DISCARDED_IN_A_ROW + 1, &trap(), now);
-        assert!(breaker.doubts(), "as many at once");
+        assert!(breaker.doubts(), "failures within one batch also count");
         breaker.worked(1);
         breaker.broke(2, 1, &trap(), now);
-        assert!(breaker.doubts(), "another version has to show that it works");
+        assert!(breaker.doubts(), "a new version must return a verdict first");
     }
 
     #[test]
-    fn what_broke_before_is_no_news() {
+    fn retry_failures_count_only_after_opening() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
         for _ in 0..100 {
             assert_eq!(breaker.broke_again(1, 256, &trap(), now), None);
         }
-        assert!(breaker.doubts(), "but nothing is acknowledged on its account");
+        assert!(breaker.doubts(), "the filter is still suspect, so nothing is discarded");
         breaker.worked(1);
         assert_eq!(breaker.broke_again(1, 1, &trap(), now), None);
         for _ in 0..2 {
@@ -322,11 +328,11 @@ mod tests {
         assert_eq!(breaker.broke_again(1, 256, &trap(), now), None);
         assert_eq!(breaker.broke(1, 256, &trap(), now), Some(FIRST_REST));
         let later = now + FIRST_REST;
-        assert_eq!(breaker.broke_again(1, 1, &trap(), later), Some(2 * FIRST_REST), "it does not work yet");
+        assert_eq!(breaker.broke_again(1, 1, &trap(), later), Some(2 * FIRST_REST), "the filter still fails");
     }
 
     #[test]
-    fn another_version_begins_anew() {
+    fn new_version_resets_state() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
         for _ in 0..3 {
             breaker.broke(1, 256, &trap(), now);

@@ -1,4 +1,4 @@
-//! The filters that are part of weir, by the class names that bindings know them by.
+//! Built-in filters and their class names.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use weir_extension::{Broke, BrokeKind, Builtin, ClassName, Field};
 use crate::sql92::{MAX_SQL92_EXPRESSION, Sql92, Sql92Filter};
 use crate::tag::{TagExpression, TagFilter};
 
-/// `weir.Tag` and `weir.Sql92`, to be handed to [`Extensions`](weir_extension::Extensions).
+/// Returns `weir.Tag` and `weir.Sql92`, for registration with [`Extensions`](weir_extension::Extensions).
 pub fn builtins() -> Vec<Builtin> {
     vec![tag(), sql92()]
 }
 
-/// The property that holds the tag of a message, unless the configuration names another.
+/// Default name of the property that holds a message's tag.
 const TAGS: &str = "TAGS";
 
 #[derive(Deserialize)]
@@ -29,14 +29,14 @@ impl TagConfig {
     }
 }
 
-/// Accepts the messages whose tag is one of those of an expression.
+/// Returns the filter that accepts messages whose tag is listed in an expression.
 fn tag() -> Builtin {
     let schema = json!({
         "type": "object",
         "properties": {
             "expression": {
                 "type": "string",
-                "description": "`*`, or tags with `||` between them: \"TagA || TagB\"",
+                "description": "`*`, or tags separated by `||`: \"TagA || TagB\"",
             },
             "property": {
                 "type": "string",
@@ -66,7 +66,7 @@ struct Sql92Config {
     expression: String,
 }
 
-/// Accepts the messages whose properties an SQL92 expression is true of.
+/// Returns the filter that accepts messages whose properties satisfy an SQL92 expression.
 fn sql92() -> Builtin {
     let schema = json!({
         "type": "object",
@@ -75,8 +75,8 @@ fn sql92() -> Builtin {
                 "type": "string",
                 "minLength": 1,
                 "description": format!(
-                    "A condition on properties, of at most {MAX_SQL92_EXPRESSION} bytes: \
-                     \"delay > 60 AND carrier IN ('AA', 'DL')\""
+                    "A condition on message properties, at most {MAX_SQL92_EXPRESSION} bytes long: \
+                         \"delay > 60 AND carrier IN ('AA', 'DL')\""
                 ),
             },
         },
@@ -99,7 +99,7 @@ fn sql92() -> Builtin {
 }
 
 fn class(name: &str) -> ClassName {
-    ClassName::new(name).expect("it is a good class name")
+    ClassName::new(name).expect("valid class name")
 }
 
 fn read<T: for<'de> Deserialize<'de>>(config: &Value) -> Result<T, Broke> {
@@ -116,12 +116,12 @@ mod tests {
 
     use super::*;
 
-    /// Configures the class, and judges messages of the properties `TAGS` and `delay`.
+    /// Configures the class and evaluates messages with the properties `TAGS` and `delay`.
     fn judge(name: &str, config: &Value, messages: &[(Option<&str>, &str)]) -> Result<Vec<Verdict>, String> {
         let extensions = Extensions::with_builtins(builtins());
         let configured = extensions.configured(&class(name), Kind::Filter, Some(config));
         let configured = configured.map_err(|error| error.to_string())?;
-        // Others of a chain read more, and in another order.
+        // Other filters in a chain may read more fields, in a different order.
         let other = [Field::Payload, Field::Property("delay".into()), Field::Property("TAGS".into())];
         let mut batch = Messages::new(other.into());
         for (tag, delay) in messages {
@@ -141,7 +141,7 @@ mod tests {
     const MESSAGES: [(Option<&str>, &str); 3] = [(Some("a"), "10"), (Some("b"), "100"), (None, "late")];
 
     #[test]
-    fn both_judge_by_their_configuration() {
+    fn builtins_evaluate_according_to_config() {
         use Verdict::{Accept, Reject};
         let judged = |name, config: Value| judge(name, &config, &MESSAGES).unwrap();
         assert_eq!(judged("weir.Tag", json!({ "expression": "a || c" })), [Accept, Reject, Reject]);
@@ -160,9 +160,9 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused_with_its_reason() {
+    fn invalid_config_is_rejected_with_reason() {
         check_refused("weir.Tag", &json!({}), "\"expression\" is a required property");
-        check_refused("weir.Tag", &json!({ "expression": "||" }), "names no tag");
+        check_refused("weir.Tag", &json!({ "expression": "||" }), "contains no tag");
         check_refused("weir.Tag", &json!({ "expression": "a", "tag": "b" }), "'tag' was unexpected");
         check_refused("weir.Sql92", &json!({ "expression": "" }), "shorter than 1 character");
         check_refused("weir.Sql92", &json!({ "expression": "delay >" }), "expected a name, a literal or `(`");
@@ -170,14 +170,15 @@ mod tests {
         for (expression, reason) in [
             (
                 "region LIKE 'e%'",
-                "at character 8 of the expression: expected an operator or the end, found the name LIKE; CONT",
+                "at character 8 of the expression: expected an operator or the end, found the name \
+                     LIKE; use CONT",
             ),
             (
                 "a > 3 b",
                 "at character 7 of the expression: expected an operator or the end, found the name b",
             ),
-            ("a != 3", "found '!'; <> is not equal"),
-            ("a = \"eu\"", "found '\"'; texts stand in single quotes"),
+            ("a != 3", "found '!'; use <> for inequality"),
+            ("a = \"eu\"", "found '\"'; use single quotes for strings"),
         ] {
             check_refused("weir.Sql92", &json!({ "expression": expression }), reason);
         }

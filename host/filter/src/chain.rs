@@ -1,4 +1,4 @@
-//! A chain: the filters of a binding, in order, and which of their versions judge a batch.
+//! Filter chains: the ordered filters of a binding, and the versions that evaluate each batch.
 
 mod outcome;
 
@@ -20,97 +20,98 @@ use crate::breaker::SharedBreaker;
 use crate::shadow::{Beside, Shadows};
 pub use outcome::{Failure, Judgement, Outcome, PauseReason, Paused};
 
-/// After how long a subscription looks again for an extension that cannot be called.
+/// Delay before a subscription retries an extension that cannot be called.
 pub const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// With so many calls of a version that do not come back, it is not called any more, for nobody: each holds a thread
-/// for good. Until then only those subscriptions wait that it stays away from: one message may be to blame.
+/// Number of hung calls at which a version is disabled for all subscriptions, because each hung call blocks a
+/// thread permanently. Below this limit only the affected subscriptions pause, since a single message may be
+/// the cause.
 const MAX_CALLS_AWAY: u64 = 4;
 
-/// The filters of one binding between one topic and one subscription.
+/// The filters of one binding, for one topic and one subscription.
 ///
-/// It finds its extensions again when the table of extensions changes, and remembers which of them have
-/// been breaking on everything.
-// Each batch counts a reference to it and to its `Resolved`: those counts have lines of memory of their own, or threads that
-// judge would take from each other what they only read.
+/// The chain resolves its extensions again when the registry changes, and has a circuit breaker for each
+/// filter.
+// Each batch updates the reference counts of the chain and its `ResolvedFilters`. The alignment puts the
+// counts on their own cache lines, which avoids false sharing with the fields that workers only read.
 #[repr(align(128))]
 pub struct Chain {
     binding: Arc<Binding>,
-    /// Where the table of bindings has it, if it is from there.
+    /// The entry in the binding table, if the binding came from there.
     entry: Option<Weak<Entry>>,
     extensions: Arc<Extensions>,
-    /// Whose own extensions come before those that are installed.
+    /// The scope whose own extensions take precedence over installed ones.
     scope: Scope,
     subscription: String,
-    /// The topic and the subscription, for the log.
+    /// The topic and subscription, for logging.
     about: About,
     shadows: Arc<Shadows>,
-    /// Set where two patterns match the topic: there are no filters to call then.
+    /// Set if two patterns match the topic, in which case no filter is called.
     ambiguous: Option<PauseReason>,
     resolved: ArcSwapOption<Resolved>,
-    /// One a filter.
+    /// One per filter.
     breakers: Vec<SharedBreaker>,
-    /// The filter, by [`Configured::id`], that the last batch was not judged for, and why.
+    /// The filter ([`Configured::id`]) that paused the last batch, and the reason.
     held_up: Mutex<Option<(u64, PauseReason)>>,
-    /// Whether there is one: so that a batch that is judged does not lock.
+    /// Whether `last_pause` is set, so that a successful batch takes no lock.
     is_held_up: AtomicBool,
-    /// Filters, by [`Configured::id`], that have batches which nobody waits for any more: one for each batch.
+    /// The filter ([`Configured::id`]) of each abandoned batch that is still running.
     away: Mutex<Vec<u64>>,
-    /// How many of 65,536 messages it lets through, as it did last; 0 if that is not known.
+    /// The most recent pass rate, in messages per 65,536, or 0 if unknown.
     lets_through: AtomicU32,
 }
 
-/// The filters that were in force at one moment.
+/// Snapshot of the active versions of a chain's filters.
 #[repr(align(128))]
 struct Resolved {
     generation: u64,
     filters: Vec<Result<Called, Unavailable>>,
     versions: Arc<[FilterVersion]>,
     reads: Arc<[Field]>,
-    /// Each filter is a component.
+    /// Whether all filters are WebAssembly components.
     components: bool,
-    /// When to look again although the table has not changed: a filter broke when it was configured.
+    /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed.
     expires: Option<Instant>,
 }
 
-/// A filter of a chain, for those who ask later what judged.
+/// A filter of a chain and its version, for reporting what evaluated a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterVersion {
-    /// Its class.
+    /// The filter's class.
     pub class: ClassName,
-    /// The version that was in force; `None` if none could be called.
+    /// The version that was active, or `None` if none could be called.
     pub identity: Option<Arc<Identity>>,
 }
 
-/// A filter that can be called.
+/// A callable filter.
 pub(crate) struct Called {
     pub(crate) filter: Arc<Configured>,
-    /// While its version is on trial.
+    /// Set while this version is on trial.
     pub(crate) trial: Option<Trial>,
-    /// While its class has a candidate.
+    /// Set while the class has a shadow candidate.
     pub(crate) beside: Option<Beside>,
 }
 
-/// A chain with the versions that judge one batch: those whose fields the view of the messages is built
-/// for. A version replaced meanwhile ends with the batch.
+/// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
+/// versions read. A version that is replaced in the meantime still finishes the batch.
 #[derive(Clone)]
 pub struct Pinned {
     chain: Arc<Chain>,
     resolved: Arc<Resolved>,
     paused: Option<Paused>,
-    /// A filter, by [`Configured::id`], that is not to be called.
+    /// A filter ([`Configured::id`]) that must not be called.
     left_alone: Option<u64>,
 }
 
-/// Whether filters work, as far as is known.
+/// The known health of a chain's filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
-    /// They do.
+    /// All filters work.
     Works,
-    /// One has yet to give its first verdict.
+    /// A filter has not yet returned a verdict.
     New,
-    /// One has only broken so far, or does not come back from its first calls, or gave no verdict for the last messages of this
-    /// subscription.
+    /// A filter has only failed so far, hangs in its first calls, or returned no verdict for this
+    /// subscription's last messages.
     Broke,
 }
 
@@ -125,7 +126,7 @@ impl Chain {
         Self::with(binding, shadows, Scope::Installed, subscription, &about)
     }
 
-    /// Of a RocketMQ group on a topic.
+    /// Creates the chain of a RocketMQ group on a topic.
     pub(crate) fn of_group(binding: Arc<Binding>, shadows: Arc<Shadows>, topic: &str, group: &str) -> Self {
         let about = format!("RocketMQ topic {topic}, group {group}");
         Self::with(binding, shadows, Scope::of_group(topic, group), group, &about)
@@ -157,7 +158,7 @@ impl Chain {
         }
     }
 
-    /// For as long as the table of bindings has this, if it is from there.
+    /// Links the chain to its entry in the binding table, so that it can detect removal of the binding.
     pub(crate) fn of_entry(self, entry: Option<Weak<Entry>>) -> Self {
         Self { entry, ..self }
     }
@@ -166,17 +167,17 @@ impl Chain {
         self.entry.as_ref().is_none_or(|entry| entry.strong_count() > 0)
     }
 
-    /// Paused for good: the next change of the table brings another chain.
+    /// Marks the chain as permanently paused. The next change to the table produces a new chain.
     pub(crate) fn ambiguous(self, reason: PauseReason) -> Self {
         Self { ambiguous: Some(reason), ..self }
     }
 
-    /// The binding that it comes from.
+    /// Returns the binding that the chain was built from.
     pub fn binding(&self) -> &Arc<Binding> {
         &self.binding
     }
 
-    /// What becomes of messages that cannot be judged.
+    /// Returns the failure policy.
     pub fn on_failure(&self) -> OnFailure {
         self.binding.on_failure
     }
@@ -186,7 +187,7 @@ impl Chain {
         &self.extensions
     }
 
-    /// How many messages it takes for so many to pass, if it goes on as it did last.
+    /// Estimates how many messages must be evaluated for `wanted` to pass, from the most recent pass rate.
     pub fn enough_for(&self, wanted: usize) -> usize {
         match self.lets_through.load(Ordering::Relaxed) as usize {
             0 => wanted,
@@ -194,28 +195,29 @@ impl Chain {
         }
     }
 
-    /// It has let so many through, `of` so many.
+    /// Records that `passed` of `total` messages passed.
     pub fn let_through(&self, passed: usize, of: usize) {
         if let Some(rate) = passed.saturating_mul(1 << 16).checked_div(of) {
             self.lets_through.store(u32::try_from(rate).unwrap_or(u32::MAX).max(1), Ordering::Relaxed);
         }
     }
 
-    /// Whether the other one stands for the same, so that this one, with what it knows of its filters'
-    /// failures, may stay in its place.
+    /// Returns whether `other` is equivalent, so that this chain can be kept along with its circuit breaker
+    /// state.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.binding, &other.binding) && self.ambiguous == other.ambiguous
     }
 
-    /// The versions in force, for one batch.
+    /// Pins the active filter versions for one batch.
     ///
-    /// Costs an atomic load, unless the table of extensions has changed: then they are found again, and
-    /// those that are new are configured, which may take a while.
+    /// Costs an atomic load if the extension registry is unchanged. Otherwise the filters are resolved again
+    /// and new versions are configured, which can block.
     pub fn pin(self: &Arc<Self>) -> Pinned {
         self.pin_at(Instant::now())
     }
 
-    /// The same, if nothing has to be configured for it: for async threads.
+    /// Like [`pin`](Self::pin), but returns `None` if the filters must be resolved first. Safe to call on
+    /// async threads.
     pub fn pin_if_known(self: &Arc<Self>) -> Option<Pinned> {
         let now = Instant::now();
         let resolved = self.known(self.extensions.generation(), now)?;
@@ -223,12 +225,13 @@ impl Chain {
         Some(Pinned { chain: Arc::clone(self), resolved, paused, left_alone: None })
     }
 
-    /// Why delivery waits, as far as is known without judging a message: a filter cannot be called, or held up the
-    /// last batch and is the same still. `None` if it goes on with the next message. For those who ask how things
-    /// stand: until when nothing is delivered, [`pin`](Self::pin) and judging say.
+    /// Returns the reason that delivery is paused, as far as is known without evaluating a message: a filter
+    /// cannot be called, or it paused the last batch and has not been replaced. Returns `None` if delivery
+    /// can continue. This is for status reports; [`pin`](Self::pin) and evaluation determine how long a pause
+    /// lasts.
     ///
-    /// Calls into no extension, however many ask: one that would have to be given its configuration first counts
-    /// as one that can be called, until a batch comes.
+    /// Never calls an extension. A filter that still has to be configured is assumed to be callable until a
+    /// batch arrives.
     pub fn standing(&self) -> Option<PauseReason> {
         if let Some(reason) = &self.ambiguous {
             return Some(reason.clone());
@@ -268,7 +271,7 @@ impl Chain {
         self.extensions.locate(&self.scope, &filter.class, filter.config.as_ref())
     }
 
-    /// What was found before, if it is still what there is.
+    /// Returns the cached filters if they are still current.
     fn known(&self, generation: u64, now: Instant) -> Option<Arc<Resolved>> {
         let known = self.resolved.load();
         let known = known.as_ref().filter(|known| known.generation == generation)?;
@@ -276,7 +279,7 @@ impl Chain {
     }
 
     fn resolve(&self, now: Instant) -> Arc<Resolved> {
-        // Read first: a change that comes between the two is found at the next batch.
+        // Read the generation first, so that the next batch detects a concurrent change.
         let generation = self.extensions.generation();
         if let Some(known) = self.known(generation, now) {
             return known;
@@ -336,7 +339,7 @@ impl Chain {
 }
 
 impl Resolved {
-    /// A filter that nobody is to call, since too many of its calls do not come back.
+    /// Returns a filter that is disabled because too many of its calls hang.
     fn away(&self) -> Option<&Arc<Configured>> {
         let mut filters = self.filters.iter().flatten().map(|called| &called.filter);
         filters.find(|filter| filter.is_given_up(MAX_CALLS_AWAY))
@@ -344,51 +347,53 @@ impl Resolved {
 }
 
 impl Called {
-    /// It, then the last good version, which judges the same messages if it must.
+    /// Returns this version, then the last good version that serves as its fallback during a trial.
     fn versions(&self) -> impl Iterator<Item = &Arc<Configured>> {
         let last_good = self.trial.as_ref().and_then(Trial::last_good);
         std::iter::once(&self.filter).chain(last_good)
     }
 
-    /// What they read.
+    /// Returns the fields that each of those versions reads.
     fn reads(&self) -> impl Iterator<Item = &[Field]> {
         self.versions().map(|filter| &**filter.reads())
     }
 }
 
 impl Pinned {
-    /// The fields that its filters read together, in their order: what a view of the messages must hold.
+    /// Returns the union of the fields that the filters read, in filter order. A message view must contain
+    /// them.
     pub fn reads(&self) -> &Arc<[Field]> {
         &self.resolved.reads
     }
 
-    /// A view without messages, with the fields that its filters read, in the form that suits them.
+    /// Returns an empty view with the fields that the filters read, in the layout that suits them.
     pub fn view<'a>(&self) -> Messages<'a> {
         let fields = Arc::clone(&self.resolved.reads);
         if self.resolved.components { Messages::for_components(fields) } else { Messages::new(fields) }
     }
 
-    /// Its filters, in order, with the versions that judge.
+    /// Returns the filters and their pinned versions, in order.
     pub fn versions(&self) -> &Arc<[FilterVersion]> {
         &self.resolved.versions
     }
 
-    /// Set if judging would say so anyway: there is no need to read entries then.
+    /// Returns the pause that evaluation would report, if it is already known. The caller then need not read
+    /// entries.
     pub fn paused(&self) -> Option<&Paused> {
         self.paused.as_ref()
     }
 
-    /// What becomes of messages that cannot be judged.
+    /// Returns the failure policy.
     pub fn on_failure(&self) -> OnFailure {
         self.chain.on_failure()
     }
 
-    /// The subscription that it judges for.
+    /// Returns the subscription name.
     pub fn subscription(&self) -> &str {
         &self.chain.subscription
     }
 
-    /// A batch was not judged because of this filter.
+    /// Records that filter `filter_id` paused a batch, and returns the paused evaluation.
     pub(crate) fn held_up(&self, by: u64, paused: Paused) -> Judgement {
         self.note(by, paused.reason.clone());
         Judgement::Paused(paused)
@@ -399,7 +404,7 @@ impl Pinned {
         self.chain.is_held_up.store(true, Ordering::Relaxed);
     }
 
-    /// A batch was judged.
+    /// Records that a batch was evaluated.
     pub(crate) fn went_on(&self) {
         if self.chain.is_held_up.load(Ordering::Relaxed) {
             *self.chain.held_up.lock() = None;
@@ -407,13 +412,13 @@ impl Pinned {
         }
     }
 
-    /// Has it not call a filter, by [`Configured::id`]: with the policy to deliver, messages pass it unjudged.
+    /// Skips a filter ([`Configured::id`]). With the `deliver` policy, messages pass it without evaluation.
     #[must_use]
     pub fn without(self, filter: Option<u64>) -> Self {
         Self { left_alone: filter, ..self }
     }
 
-    /// Whether it would judge by this filter, by [`Configured::id`].
+    /// Returns whether the chain uses this filter ([`Configured::id`]).
     pub fn judges_by(&self, filter: u64) -> bool {
         self.resolved.filters.iter().flatten().any(|called| called.filter.id() == filter)
     }
@@ -422,14 +427,15 @@ impl Pinned {
         self.left_alone == Some(filter.id()) || filter.is_given_up(MAX_CALLS_AWAY)
     }
 
-    /// Notes that this filter has not come back from a call; gives back what those are told who ask.
+    /// Records that a call of this filter hangs. Returns the reason for status reports.
     pub fn is_held_up(&self, filter: &Configured) -> PauseReason {
         let reason = PauseReason::away(filter);
         self.note(filter.id(), reason.clone());
         reason
     }
 
-    /// The filter has come back: what [`is_held_up`](Self::is_held_up) noted, maybe a moment after that, is over.
+    /// Clears the state set by [`record_hang`](Self::record_hang) once the call has returned. The hang may
+    /// have been recorded just after the return.
     pub fn is_back(&self, filter: &Configured) {
         let mut held_up = self.chain.held_up.lock();
         if matches!(&*held_up, Some((by, PauseReason::Away { .. })) if *by == filter.id()) {
@@ -438,19 +444,20 @@ impl Pinned {
         }
     }
 
-    /// A filter has a batch that nobody waits for any more: until it [gives it back](Self::took_back), it is to get no
-    /// other one of this chain, which may be judged in several batches at once. Gives back what those are told who ask.
+    /// Records that the caller stopped waiting for a batch in this filter. Until [that batch
+    /// ends](Self::release_abandoned), the filter must get no further batch from this chain, which may
+    /// evaluate several concurrently. Returns the pause to report.
     pub fn abandon(&self, filter: &Configured) -> Paused {
         self.chain.away.lock().push(filter.id());
         let paused = Paused::does_not_come_back(filter);
         match self.on_failure() {
-            // Messages pass it from now on.
+            // Messages skip the filter from now on.
             OnFailure::Deliver => Paused { retry_after: Duration::ZERO, ..paused },
             OnFailure::Withhold | OnFailure::Discard => paused,
         }
     }
 
-    /// A filter gave back a batch that was [abandoned](Self::abandon).
+    /// Records that an [abandoned](Self::abandon) batch has ended.
     pub fn took_back(&self, filter: &Configured) {
         let mut away = self.chain.away.lock();
         if let Some(at) = away.iter().position(|id| *id == filter.id()) {
@@ -458,11 +465,11 @@ impl Pinned {
         }
     }
 
-    /// It, without a filter that has an [abandoned](Self::abandon) batch, if the policy is to deliver; else nothing is
-    /// judged as long as there is such a filter.
+    /// Checks for a filter with an [abandoned](Self::abandon) batch. With the `deliver` policy, the returned
+    /// chain skips that filter.
     ///
     /// # Errors
-    /// Why nothing is, and when to look again.
+    /// With other policies, the reason for the pause and the retry delay, for as long as the batch runs.
     pub fn unless_away(self) -> Result<Self, Paused> {
         let away = {
             let away = self.chain.away.lock();
@@ -475,12 +482,12 @@ impl Pinned {
         }
     }
 
-    /// A filter, or the last good version beside it, by [`Configured::id`].
+    /// Finds a filter, or its last good version, by [`Configured::id`].
     pub(crate) fn filter(&self, id: u64) -> Option<&Arc<Configured>> {
         self.resolved.filters.iter().flatten().flat_map(Called::versions).find(|filter| filter.id() == id)
     }
 
-    /// A filter does not come back from a call: if it is on trial, it has failed.
+    /// Fails the trial of a hung filter, if it is on trial.
     pub(crate) fn hangs(&self, id: u64) {
         let called = self.resolved.filters.iter().flatten().find(|called| called.filter.id() == id);
         if let Some(trial) = called.and_then(|called| called.trial.as_ref()) {
@@ -488,8 +495,8 @@ impl Pinned {
         }
     }
 
-    /// How those of its filters stand that would be called now: that of the worst. One behind the first may never be asked, so
-    /// a single failure says less of it.
+    /// Returns the worst health among the filters that would be called now. A filter after the first may
+    /// never be reached, so a single failure counts for less there.
     pub(crate) fn standing(&self) -> Standing {
         let now = Instant::now();
         let standings = self.filters().enumerate().map(|(nth, (called, breaker))| {
@@ -503,7 +510,7 @@ impl Pinned {
             });
             match filter.has_worked() {
                 _ if has_broken => Standing::Broke,
-                // One message may be to blame for one of them.
+                // A single hung call may be caused by one message.
                 true if filter.calls_away() > 1 => Standing::Broke,
                 true => Standing::Works,
                 false if filter.is_held_up() || filter.only_broke() > 0 => Standing::Broke,
@@ -515,13 +522,13 @@ impl Pinned {
         standings.max().unwrap_or(Standing::Works)
     }
 
-    /// Whether one of its filters may break on all that it is asked, or keep a batch for long, as far as is known.
+    /// Returns whether a filter may fail on every message or block a batch for a long time.
     pub fn is_in_doubt(&self) -> bool {
         self.standing() != Standing::Works
     }
 
-    /// A filter that does not work and is not in force any more: what waited to be judged by it is better judged by what
-    /// came in its place.
+    /// Returns the class of a failing filter that is no longer active. Batches queued for it should go to its
+    /// replacement instead.
     pub(crate) fn replaced(&self) -> Option<&ClassName> {
         let then = &self.resolved;
         let is_bound = self.chain.is_bound();
@@ -538,18 +545,18 @@ impl Pinned {
         Some(&then.versions[changed].class)
     }
 
-    /// What judging is about, for the log.
+    /// Returns the topic and subscription, for logging.
     pub(crate) fn about(&self) -> &About {
         &self.chain.about
     }
 
-    /// The filters, in order, with what is known of their failures.
+    /// Returns the filters in order, each with its circuit breaker.
     pub(crate) fn filters(&self) -> impl Iterator<Item = (&Result<Called, Unavailable>, &SharedBreaker)> {
         self.resolved.filters.iter().zip(&self.chain.breakers)
     }
 }
 
-/// Each field once, where it is first read.
+/// Returns the distinct fields, in order of first use.
 pub(crate) fn union<'a>(filters: impl Iterator<Item = &'a [Field]>) -> Arc<[Field]> {
     let mut fields: Vec<Field> = Vec::new();
     for field in filters.flatten() {

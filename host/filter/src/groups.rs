@@ -1,11 +1,12 @@
-//! What RocketMQ groups register for themselves, and which filter judges for them.
+//! Filter registration and selection for RocketMQ consumer groups.
 //!
-//! A consumer sends its filter again every thirty seconds, to whoever filters for it (request 302). What it sends is
-//! read in `body`; members of a group that send different versions, while one takes the place of the other, are in
-//! `members`; what comes of it goes through the one door, [`Extensions::register`], under the group's own key.
+//! A consumer resends its filter to its filter server every 30 seconds (request 302). `body` parses the
+//! upload. `members` handles group members that send different versions during a rolling deployment. The
+//! result is registered through [`Extensions::register`], under the group's own key.
 //!
-//! Who judges for a group on a topic: what it registered; else the installed extension of the class that its
-//! consumers name; else what is bound to it. As long as there is nothing of all that, nothing is delivered.
+//! The filter for a group on a topic is, in order of precedence: the one that the group registered; the
+//! installed extension with the class name that its consumers specify; the group's binding. While there is
+//! none, nothing is delivered.
 
 mod body;
 mod members;
@@ -32,25 +33,25 @@ use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::{Bindings, Entry};
 use crate::chain::Chain;
 
-/// The filters of all groups.
+/// The filters of all RocketMQ consumer groups.
 pub struct GroupFilters {
     bindings: Arc<Bindings>,
-    /// Artifacts are taken from consumers. If not, they may name what is installed.
+    /// Whether consumers may upload artifacts. If not, they can only refer to installed extensions.
     uploads: bool,
-    /// Who sends what. Held for moments.
+    /// The version that each member sends. Held briefly.
     members: Mutex<Members>,
     turns: Turns,
-    /// By `topic@group`. Held for moments.
+    /// Cached chains, by `topic@group`. Held briefly.
     chains: Mutex<HashMap<String, Known>>,
-    /// By `topic@group`: what was refused last. Held for moments.
+    /// The last rejected upload, by `topic@group`. Held briefly.
     refused: Mutex<HashMap<String, Refusal>>,
-    /// By `topic@group`: the class that is missing, once that was told. Held for moments.
+    /// Missing classes that have already been logged, by `topic@group`. Held briefly.
     missing: Mutex<HashMap<String, ClassName>>,
-    /// Tells whoever waits for a filter that one may have come.
+    /// Notifies waiting pulls that a filter may have become available.
     changed: watch::Sender<()>,
 }
 
-/// What was refused of a group: it comes again every thirty seconds.
+/// A cached rejection. Consumers resend the same upload every 30 seconds.
 struct Refusal {
     /// Class and digest.
     version: String,
@@ -58,28 +59,28 @@ struct Refusal {
     again: Again,
 }
 
-/// When what was refused is tried again.
+/// When a rejected upload is attempted again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Again {
-    /// When it comes.
+    /// Each time it is sent.
     Always,
-    /// Nothing else has to do with it: the same would be refused again.
+    /// Never, because the upload's content alone causes the rejection.
     Never,
     After(Instant),
 }
 
-/// What cannot be loaded is left alone for so many times as long as it took to find out: compiling it over and over again
-/// would keep a processor busy …
+/// An upload that fails to load is not retried for this multiple of the time that the attempt took. Compiling
+/// it repeatedly would keep a CPU busy.
 const REST: u32 = 10;
-/// … and at least for this long, since each member of a group sends it.
+/// Minimum backoff after a failed load, because every member of the group sends the same upload.
 const SHORTEST_REST: Duration = Duration::from_secs(60);
 
 impl Again {
-    /// Of what was tried for so long, until now.
+    /// Returns the retry rule for an attempt that lasted `took` and ended at `now`.
     fn of(error: &GroupError, took: Duration, now: Instant) -> Self {
         match error {
             error if error.is_for_good() => Self::Never,
-            // For want of time, memory or disk, maybe.
+            // The cause may be a temporary lack of time, memory or disk space.
             GroupError::Register(RegisterError::Refused(_)) => {
                 Self::After(now + (took * REST).max(SHORTEST_REST))
             }
@@ -96,61 +97,62 @@ impl Again {
     }
 }
 
-/// A chain, and what it was found by.
+/// A cached chain and the inputs that selected it.
 struct Known {
     generations: (u64, u64),
     named: Option<ClassName>,
     chain: Arc<Chain>,
 }
 
-/// What a consumer registers.
+/// A consumer's filter registration request.
 #[derive(Clone, Debug)]
 pub struct Upload {
     /// The topic.
     pub topic: String,
-    /// Its group.
+    /// The consumer group.
     pub group: String,
-    /// The class that it names.
+    /// The class name that the consumer specifies.
     pub class: String,
-    /// What came along.
+    /// The request body.
     pub body: Bytes,
-    /// Which consumer it is: a number for as long as its connection is open, see [`GroupFilters::gone`].
+    /// Identifies the consumer while its connection is open. See [`GroupFilters::remove_member`].
     pub member: u64,
-    /// Who sent it, for the listing.
+    /// The sender, shown in the extension list.
     pub from: String,
-    /// What it has taken the place of elsewhere, as [`GroupFilters::before`] gave it there.
+    /// The versions that this one superseded on another server, as returned there by
+    /// [`GroupFilters::predecessors`].
     pub before: Vec<String>,
 }
 
-/// What a registration did.
+/// The result of a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// It is in force.
+    /// The uploaded version is active.
     InForce(Registered),
     /// Another version stays active: a member of the group sends it as the successor, or the upload may not replace it.
     Superseded,
 }
 
-/// Why a registration was refused. What was in force stays.
+/// Reason for rejecting a registration. The active version is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
-    /// The class has a name that is none.
+    /// The class name is invalid.
     #[error("{0}")]
     Class(String),
-    /// What came along is nothing that is taken.
+    /// The body has no supported format.
     #[error(transparent)]
     Body(#[from] BodyError),
-    /// The door did not take it.
+    /// The extension registry rejected the artifact.
     #[error(transparent)]
     Register(#[from] RegisterError),
-    /// The same was refused before, for this reason.
+    /// The same upload was rejected earlier, for this reason.
     #[error("{0}")]
     Again(String),
 }
 
 impl GroupError {
-    /// Whether it lies in what was sent alone.
+    /// Returns whether the upload's content alone causes the error.
     fn is_for_good(&self) -> bool {
         match self {
             Self::Class(_) | Self::Body(_) | Self::Again(_) => true,
@@ -166,21 +168,21 @@ impl GroupError {
     }
 }
 
-/// Nothing judges for a group, so nothing is delivered to it.
+/// A group has no filter, so nothing is delivered to it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no filter judges for {group}: {reason}")]
+#[error("no filter is available for {group}: {reason}")]
 pub struct Unfiltered {
     /// `topic@group`.
     pub group: String,
-    /// What is known of why.
+    /// The cause, as far as it is known.
     pub reason: String,
-    /// Something may judge after this time, also if nothing changes.
+    /// A delay after which a filter may apply even if nothing changes.
     pub again: Option<Duration>,
 }
 
 impl GroupFilters {
-    /// For the groups of one broker. With `uploads`, components are taken from consumers; without, consumers can
-    /// only name what is installed.
+    /// Creates the group filters of one broker. If `uploads` is set, consumers may upload components.
+    /// Otherwise they can only refer to installed extensions.
     pub fn new(bindings: Arc<Bindings>, uploads: bool) -> Arc<Self> {
         let changed = watch::Sender::new(());
         let tell = changed.clone();
@@ -201,12 +203,12 @@ impl GroupFilters {
         self.bindings.extensions()
     }
 
-    /// Takes what a consumer registers. What is in force already costs a look at its digest.
+    /// Registers a consumer's filter. Resending the active version costs only a digest comparison.
     ///
-    /// Blocks while a component is compiled; call it off the async threads.
+    /// Blocks while a component is compiled, so do not call this on an async thread.
     ///
     /// # Errors
-    /// What was in force stays then.
+    /// See [`GroupError`]. The active version is unchanged.
     pub fn register(&self, upload: &Upload) -> Result<Taken, GroupError> {
         self.register_with(upload, true)
     }
@@ -229,7 +231,7 @@ impl GroupFilters {
             false => Ok(body::reference(&upload.body, &class)),
         };
         let version = format!("{class} {}", digest_of(read.as_ref().unwrap_or(&upload.body)));
-        // What one stands for may be installed by now.
+        // A reference is always retried, because its target may have been installed since.
         let is_reference = read.as_ref().is_ok_and(|bytes| Reference::is_one(bytes));
         let is_kept_out = |active: Option<&OfGroup>| {
             !may_replace && active.is_some_and(|active| members::name(active, &active.sha256) != version)
@@ -256,7 +258,7 @@ impl GroupFilters {
             },
         };
 
-        // Another member may have had its turn since the checks above.
+        // Another member may have registered a version since the checks above.
         let (active, began) = (self.extensions().of_group(&scope), Instant::now());
         if is_kept_out(active.as_ref())
             || self.members.lock().is_superseded(&scope, &version, active.as_ref(), began)
@@ -275,10 +277,10 @@ impl GroupFilters {
                 refused.get(name).is_some_and(|known| known.version == version && known.reason == reason);
             if !known {
                 let meanwhile = match self.extensions().of_group(&scope) {
-                    Some(_) => "what was in force stays",
-                    None => "unless something else filters for the group, its pulls wait",
+                    Some(_) => "the active version is unchanged",
+                    None => "the group's pulls wait unless another filter applies to it",
                 };
-                warn!(group = name, from = upload.from, reason, "a filter was refused; {meanwhile}");
+                warn!(group = name, from = upload.from, reason, "filter upload rejected; {meanwhile}");
             }
             if refused.len() < MAX_GROUPS || refused.contains_key(name) {
                 let again = match is_reference {
@@ -291,7 +293,7 @@ impl GroupFilters {
         taken
     }
 
-    /// Repeats an earlier refusal of this version, until it is due for another attempt.
+    /// Returns the cached rejection of this version until a retry is due.
     fn check_not_refused(&self, group: &str, version: &str) -> Result<(), GroupError> {
         let stands = |known: &&Refusal| known.version == version && !known.again.is_now(Instant::now());
         match self.refused.lock().get(group).filter(stands) {
@@ -300,33 +302,33 @@ impl GroupFilters {
         }
     }
 
-    /// Whether a group has registered something for itself.
+    /// Returns whether the group has registered its own filter on this topic.
     pub fn has_own(&self, topic: &str, group: &str) -> bool {
         self.extensions().of_group(&Scope::of_group(topic, group)).is_some()
     }
 
-    /// The versions whose place the one in force has taken while members still sent them: for others who filter for the
-    /// same group, so that they agree on which came last.
+    /// Returns the versions that the active one superseded while members still sent them. Other filter
+    /// servers of the group use the list to agree on the latest version.
     pub fn before(&self, topic: &str, group: &str) -> Vec<String> {
         let scope = Scope::of_group(topic, group);
         let in_force = self.extensions().of_group(&scope);
         in_force.map_or_else(Vec::new, |in_force| self.members.lock().before(&scope, &in_force))
     }
 
-    /// Takes away what a group has registered for itself, if it has.
+    /// Removes the group's own registration on a topic, if there is one.
     pub fn withdraw(&self, topic: &str, group: &str) {
         let scope = Scope::of_group(topic, group);
         if let Some(own) = self.extensions().of_group(&scope)
             && let Err(error) = self.extensions().remove_from_group(&scope, &own.key.class)
         {
-            warn!(group = scope.group(), %error, "a group keeps its filter");
+            warn!(group = scope.group(), %error, "failed to remove the group's filter");
         }
     }
 
-    /// Removes what a group has registered for itself, on all topics.
+    /// Removes the group's own registrations on all topics.
     ///
     /// # Errors
-    /// When a registration cannot be removed from the disk. Others may have been removed.
+    /// If a registration cannot be removed from disk. Others may already have been removed.
     pub fn withdraw_group(&self, group: &str) -> Result<(), weir_extension::RemoveError> {
         let suffix = format!("@{group}");
         self.refused.lock().retain(|name, _| !name.ends_with(&suffix));
@@ -338,29 +340,30 @@ impl GroupFilters {
         Ok(())
     }
 
-    /// A consumer's connection is closed: what only it has sent may be superseded no more.
+    /// Forgets a consumer whose connection has closed. A version that only this consumer sent no longer
+    /// supersedes older ones.
     pub fn gone(&self, member: u64) {
         self.members.lock().gone(member);
     }
 
-    /// Tells when another filter may judge for some group.
+    /// Returns a receiver that is notified when the filter of any group may have changed.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// What judges for a group on a topic; `named` is the class that its consumers name, if that is known.
+    /// Returns the chain for a group on a topic. `named` is the class that its consumers specify, if known.
     ///
-    /// Costs two atomic loads and a look-up as long as nothing has changed.
+    /// Costs two atomic loads and a lookup while nothing changes.
     ///
     /// # Errors
-    /// When nothing does: delivery waits.
+    /// If the group has no filter. Delivery must wait.
     pub fn chain(
         &self,
         topic: &str,
         group: &str,
         named: Option<&ClassName>,
     ) -> Result<Arc<Chain>, Unfiltered> {
-        // Read first: what changes meanwhile is found the next time.
+        // Read the generations first, so that the next call detects a concurrent change.
         let generations = (self.extensions().generation(), self.bindings.generation());
         let scope = Scope::of_group(topic, group);
         let name = scope.group().unwrap_or_default();
@@ -374,7 +377,7 @@ impl GroupFilters {
             .get(name)
             .filter(|known| **known.chain.binding() == *binding && known.chain.is_bound())
         {
-            // With what is known of its filters' failures.
+            // Reuse the chain to keep its circuit breaker state.
             Some(known) => Arc::clone(&known.chain),
             None => {
                 let shadows = Arc::clone(self.bindings.shadows());
@@ -382,7 +385,7 @@ impl GroupFilters {
             }
         };
         if chains.len() >= MAX_GROUPS && !chains.contains_key(name) {
-            // They are found again by whoever needs them.
+            // Chains are rebuilt on demand.
             chains.clear();
         }
         let known = Known { generations, named: named.cloned(), chain: Arc::clone(&chain) };
@@ -390,11 +393,11 @@ impl GroupFilters {
         Ok(chain)
     }
 
-    /// As [`chain`](Self::chain), for a pull of a consumer that sends its filter: for so long it may not have come to that
-    /// yet, and nothing judges but what its group has registered.
+    /// Like [`chain`](Self::chain), for a pull from a consumer that uploads its filter. `upload_wait` is the
+    /// time for which the upload may still arrive. Until then, only the group's own registration applies.
     ///
     /// # Errors
-    /// When nothing judges yet: delivery waits.
+    /// If the group has no filter yet. Delivery must wait.
     pub fn chain_of_pull(
         &self,
         topic: &str,
@@ -403,23 +406,25 @@ impl GroupFilters {
         awaited: Option<Duration>,
     ) -> Result<Arc<Chain>, Unfiltered> {
         if awaited.is_some() && !self.has_own(topic, group) {
-            let reason = "its consumers have sent none yet".to_owned();
+            let reason = "its consumers have not uploaded one yet".to_owned();
             return Err(Unfiltered { group: format!("{topic}@{group}"), reason, again: awaited });
         }
         self.chain(topic, group, named)
     }
 
-    /// Says once of a group that the class which its consumers name is missing: they are told nothing, and wait.
+    /// Logs once per group that the class its consumers specify is missing. The consumers get no error and
+    /// keep waiting.
     fn tell_missing(&self, name: &str, class: &ClassName) {
         let mut missing = self.missing.lock();
         if missing.get(name) == Some(class) || missing.len() >= MAX_GROUPS {
             return;
         }
         missing.insert(name.to_owned(), class.clone());
-        warn!(group = name, %class, "nothing is delivered to a group: the class that its consumers name is not installed");
+        warn!(group = name, %class, "delivery to the group is paused: the filter class that its consumers specify is not \
+             installed");
     }
 
-    /// What judges for a group, and where the table of bindings has that, if it is from there.
+    /// Selects the binding for a group. Also returns its entry in the binding table, if it came from there.
     fn binding(
         &self,
         scope: &Scope,
@@ -448,14 +453,15 @@ impl GroupFilters {
         self.bindings.of_group(name).map(|(binding, entry)| (binding, Some(entry))).ok_or_else(|| {
             let refused = self.refused.lock().get(name).map(|refused| refused.reason.clone());
             let reason = match (refused, named) {
-                (Some(refused), _) => format!("what its consumers sent was refused: {refused}"),
+                (Some(refused), _) => format!("the upload from its consumers was rejected: {refused}"),
                 (None, Some(class)) => {
                     self.tell_missing(name, class);
                     format!(
-                        "its consumers have sent none yet, and {class}, which they name, is not installed"
+                        "its consumers have not uploaded one yet, and the class they specify, \
+                             {class}, is not installed"
                     )
                 }
-                (None, None) => "its consumers have sent none yet".to_owned(),
+                (None, None) => "its consumers have not uploaded one yet".to_owned(),
             };
             Unfiltered { group: name.to_owned(), reason, again: None }
         })

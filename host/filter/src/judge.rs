@@ -1,4 +1,4 @@
-//! Judging a batch: the chain, the poison in it, the policy.
+//! Batch evaluation: runs a chain, isolates poison messages and applies the failure policy.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -17,76 +17,78 @@ use crate::judge::pace::{A_MOMENT, Clock};
 use crate::shadow::Said;
 use crate::workers::{Worker, panic_text};
 
-/// How long a batch may take a filter in calls that break, before the messages that are left are put off: it may
-/// take its deadline for each, and that long again to be made anew, while other subscriptions wait for the thread.
+/// Time that a filter may spend in failed calls for one batch before the remaining messages are deferred.
+/// Each message can take a full deadline, and as long again to recreate the instance, while other
+/// subscriptions wait for the thread.
 pub(crate) const ONE_BY_ONE: Duration = Duration::from_secs(2);
 
-/// How long a filter judges for who takes turns, before it is somebody else's.
+/// Time slice of one subscription on a filter worker, per filter.
 const TURN: Duration = Duration::from_millis(200);
 
-/// Where there was no time for all messages of a batch, each that broke stands for so many: a filter that loops on everything
-/// soon rests, and one that loops on the first message does not.
+/// If time ran out before the whole batch was evaluated, each failed message counts as this many. A filter
+/// that loops on every message then opens the breaker quickly, while one that loops only on the first message
+/// does not.
 const STANDS_FOR: usize = 8;
 
-/// What one filter makes of one message.
+/// One filter's result for one message.
 pub(crate) enum Answer {
     Accept,
     Reject,
     Reschedule(Duration),
     Broke(Broke),
-    /// Others of its batch broke it, and took all the time that there is for that.
+    /// Other messages of the batch failed and used up the isolation budget.
     NotReached,
 }
 
-/// What is judged, and for whom.
+/// Parameters of one batch evaluation.
 struct Asking {
-    /// From this message on.
+    /// The first message to evaluate.
     first: u32,
-    /// The others wait for another turn if it takes long; else all are judged, or put off.
+    /// If set, messages left when the time slice ends wait for the next slice. Otherwise every message is
+    /// evaluated or withheld.
     in_turn: bool,
-    /// They were judged before: that a filter breaks on all of them is no news.
+    /// The messages are being retried, so their failures do not count towards opening the circuit breaker.
     is_again: bool,
 }
 
-/// The messages of a batch on their way through a chain.
+/// The state of a batch as it passes through a chain.
 struct Batch {
-    /// The binding's.
+    /// The binding's failure policy.
     policy: OnFailure,
     outcomes: Vec<Outcome>,
-    /// What is still to be judged: those that every filter so far has let through.
+    /// The rows still to be evaluated: those that every filter so far has let through.
     rows: Vec<u32>,
     /// See [`Worker::decided_by`].
     decided_by: Vec<u8>,
 }
 
 impl Worker {
-    /// Judges a batch: each filter gets what the ones before it accepted. When a call breaks, its
-    /// messages are judged one by one on a fresh instance of the same version; only what breaks alone
-    /// bears the policy, and what the filter returned an error for.
+    /// Evaluates a batch. Each filter receives the messages that the previous filters accepted. If a call
+    /// fails, its messages are evaluated individually on a fresh instance of the same version. The failure
+    /// policy applies only to messages that fail individually or for which the filter returned an error.
     ///
-    /// A filter that is right and slow gets fewer messages a call, so that it is through with each within its deadline:
-    /// what passes alone never bears the policy.
+    /// A correct but slow filter gets fewer messages per call, so that each call meets its deadline. The
+    /// policy never applies to a message that passes individually.
     ///
-    /// `messages` must hold the fields of [`Pinned::reads`]. What is left after two seconds in calls that broke is
-    /// withheld, whatever the policy; and a filter that breaks on everything is left alone
-    /// for a while after three such batches. Until a filter has given a verdict, and again after a few
-    /// messages in a row that it broke on, what would be discarded is withheld: it may be the filter that
-    /// is broken, and then nothing is acknowledged.
+    /// `messages` must contain the fields of [`Pinned::reads`]. After two seconds in failed calls, the
+    /// remaining messages are withheld regardless of the policy. The circuit breaker opens after three
+    /// batches in which every message failed. Before a filter's first verdict, and after several consecutive
+    /// failures, messages are withheld instead of discarded, because the filter itself may be faulty.
     pub fn judge(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Judgement {
         self.judge_at(chain, messages, Instant::now())
     }
 
-    /// As [`judge`](Self::judge), of the messages from `first` on, for who takes turns with others: it ends after some
-    /// 200 ms a filter, and gives the outcomes of as many messages as it came to, in order; of one at least. A filter that
-    /// does not work is not asked any more once another version is in force.
+    /// Like [`evaluate`](Self::evaluate), for one time slice that starts at message `first`. Stops after
+    /// about 200 ms per filter and returns the outcomes of the messages evaluated so far, in order, and at
+    /// least one. A failing filter is no longer called once another version is active.
     pub fn judge_turn(&mut self, chain: &Pinned, messages: &Messages<'_>, first: u32) -> Judgement {
         let asking = Asking { first, in_turn: true, is_again: false };
         self.judge_with(chain, messages, Instant::now(), &asking)
     }
 
-    /// As [`judge_turn`](Self::judge_turn), of messages that were judged before and not decided: a filter broke on them,
-    /// or put them off. That it breaks on all of them once more says nothing about others, so that does not
-    /// make it rest; but while it is found out after a rest whether it works again, it does.
+    /// Like [`evaluate_slice`](Self::evaluate_slice), for messages that failed or were rescheduled earlier.
+    /// Repeated failures of these messages are no evidence about others, so they do not open the circuit
+    /// breaker. They do count while the breaker is half-open.
     pub fn judge_turn_again(&mut self, chain: &Pinned, messages: &Messages<'_>, first: u32) -> Judgement {
         let asking = Asking { first, in_turn: true, is_again: true };
         self.judge_with(chain, messages, Instant::now(), &asking)
@@ -143,21 +145,23 @@ impl Worker {
                 batch.deliver_all(Failure::Resting { class: class.clone(), broke });
                 continue;
             }
-            // Each subscription finds out for itself that a filter breaks on everything. Where it has for others, a few messages
-            // will do: to find out by all would take the threads from whoever has good filters.
+            // Each subscription has its own circuit breaker. If the filter has only failed for others, a few
+            // samples are enough here. Evaluating the whole batch would take threads from subscriptions with
+            // working filters.
             let is_suspect = asking.in_turn
                 && trial.is_none()
                 && batch.policy != OnFailure::Deliver
                 && filter.only_broke() >= ENOUGH as u64
                 && (!asking.is_again || breaker.lock().has_rested(id));
-            // Not locked across a call.
+            // The breaker must not be locked across a call.
             let sample = if is_suspect { breaker.lock().sample(id, &batch.rows) } else { None };
             if let Some(broke) = sample.and_then(|sample| self.breaks_on_each(filter, messages, sample)) {
                 let rest = breaker.lock().broke(id, ENOUGH, &broke, began + clock.elapsed());
                 if let Some(rest) = rest {
                     tracing::warn!(
                         %class, about = %chain.about(), %broke, ?rest,
-                        "filter breaks here, too, and has for others on every message; leaving it alone"
+                        "circuit breaker opened: filter failed on sample messages of this \
+                             subscription and on all messages of others"
                     );
                     return chain.held_up(id, Paused::breaks_on_everything(class, broke, rest));
                 }
@@ -200,7 +204,7 @@ impl Worker {
                     if let Some(rest) = rest {
                         tracing::warn!(
                             %class, about = %chain.about(), %broke, ?rest,
-                            "filter breaks on every message; leaving it alone"
+                            "circuit breaker opened: filter failed on every message"
                         );
                         if batch.policy != OnFailure::Deliver {
                             return chain
@@ -217,7 +221,7 @@ impl Worker {
         Judgement::Judged(batch.outcomes)
     }
 
-    /// How a filter breaks on messages of which it gives no verdict at all; `None` if it does.
+    /// Evaluates the sample rows. Returns the last failure if none of them got a verdict.
     fn breaks_on_each(
         &mut self,
         filter: &Arc<Configured>,
@@ -228,8 +232,9 @@ impl Worker {
         every_one_broke(&answers).cloned()
     }
 
-    /// Asks one filter about some rows. While its version is on trial, what breaks it, or what it is too slow
-    /// for, is judged by the last good one. In turn, those behind the answers are left for another one.
+    /// Evaluates rows with one filter. While its version is on trial, the last good version evaluates the
+    /// rows that it fails on or is too slow for. In a time slice, rows beyond the returned results are left
+    /// for the next slice.
     fn ask_on_trial(
         &mut self,
         filter: &Arc<Configured>,
@@ -238,7 +243,7 @@ impl Worker {
         rows: &[u32],
         in_turn: bool,
     ) -> Result<Vec<Answer>, Unavailable> {
-        // One that stays away from a call is no help, nor is it to judge in the other's place.
+        // A version with a hung call cannot serve as the fallback.
         let last_good = trial.and_then(Trial::last_good).filter(|good| good.calls_away() == 0);
         let asked = self.ask(filter, messages, rows, in_turn);
         let Some(trial) = trial else { return asked };
@@ -250,7 +255,7 @@ impl Worker {
             }
             return asked;
         };
-        // That no instance can be made counts as breaking on each of them.
+        // Failure to create an instance counts as a failure on every row.
         let (mut answers, unmade) = match asked {
             Ok(answers) => (answers, None),
             Err(unavailable) => {
@@ -265,7 +270,7 @@ impl Worker {
             if left.is_empty() { Ok(Vec::new()) } else { self.ask(last_good, messages, &left, in_turn) };
         let second = match (second, unmade) {
             (Ok(second), _) => second,
-            // Neither can be called.
+            // Neither version can be called.
             (Err(_), Some(unmade)) => return Err(unmade),
             (Err(_), None) => left.iter().map(|_| Answer::NotReached).collect(),
         };
@@ -286,7 +291,8 @@ impl Worker {
         Ok(answers)
     }
 
-    /// Asks one filter about some rows, and counts what it answers. In turn, answers may be those of the first rows.
+    /// Evaluates rows with one filter and updates its metrics. In a time slice, the results may cover only
+    /// the first rows.
     fn ask(
         &mut self,
         filter: &Arc<Configured>,
@@ -301,9 +307,10 @@ impl Worker {
                 tracing::warn!(
                     class = %filter.class(),
                     about = About::now().as_deref(),
-                    judged = answers.len(),
+                    evaluated = answers.len(),
                     rows = rows.len(),
-                    "filter broke, and is too slow to judge one by one; the rest is put off"
+                    "filter failed on a batch and is too slow to evaluate its messages individually; \
+                         deferring the remaining messages"
                 );
                 answers.resize_with(rows.len(), || Answer::NotReached);
             }
@@ -328,7 +335,8 @@ impl Worker {
         answers
     }
 
-    /// As [`ask`](Self::ask), for nobody: it is counted nowhere. Where no instance can be made, it broke on all.
+    /// Like [`evaluate_rows`](Self::evaluate_rows), without updating metrics. If no instance can be created,
+    /// every row fails.
     pub(crate) fn ask_aside(
         &mut self,
         filter: &Arc<Configured>,
@@ -349,7 +357,7 @@ impl Worker {
         (answers, took)
     }
 
-    /// The answers for the first rows: as many as there is time for, and one at least.
+    /// Returns the results for as many leading rows as the time budget allows, and at least one.
     fn ask_all(
         &mut self,
         filter: &Arc<Configured>,
@@ -371,7 +379,8 @@ impl Worker {
         Ok(answers)
     }
 
-    /// Asks by one call; if that breaks, one by one. Adds the answers for the first rows.
+    /// Evaluates rows in one call, or individually if that call fails. Appends the results for the leading
+    /// rows.
     fn ask_some(
         &mut self,
         filter: &Arc<Configured>,
@@ -389,7 +398,7 @@ impl Worker {
             Some(instance) => instance,
             None => {
                 let made = make(filter)?;
-                // That says nothing of how long it judges.
+                // Instance creation does not count towards the call's duration.
                 clock.lap();
                 made
             }
@@ -403,7 +412,7 @@ impl Worker {
             return Ok(());
         };
         clock.lose(took);
-        // Alone it was, and on a fresh instance.
+        // The message already failed individually on a fresh instance.
         if fresh && rows.len() == 1 {
             answers.push(Answer::Broke(broke));
             return Ok(());
@@ -411,12 +420,12 @@ impl Worker {
         drop(instance);
         tracing::debug!(
             class = %filter.class(), about = About::now().as_deref(), %broke, rows = rows.len(),
-            "call broke; judging one by one"
+            "call failed; evaluating its messages individually"
         );
         let before = answers.len();
         let all_went = self.ask_one_by_one(filter, messages, rows, clock, tally, answers)?;
         let alone = &answers[before..];
-        // What there was no time for may have broken it.
+        // If time ran out, a message that was not evaluated may have caused the failure.
         if all_went && (alone.len() == rows.len() || !clock.is_up()) {
             self.paces.was_too_much(filter, rows.len());
             tally.passed_alone += u64::from(alone.iter().all(Answer::is_verdict));
@@ -424,12 +433,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Judges rows one at a time. A row that breaks an instance that has judged others is judged again
-    /// on a fresh one: what the others left behind may be to blame. (Not after a deadline, which would be
-    /// waited for twice.) The first row of all is always judged.
+    /// Evaluates rows one at a time. A row that fails on a used instance is retried on a fresh one, because
+    /// state from earlier rows may be the cause. A missed deadline is not retried, which would double the
+    /// wait. The first row of the batch is always evaluated.
     ///
-    /// Gives back whether no call broke. Then it was only too much at once, and after a moment those that are left are
-    /// better judged by smaller calls.
+    /// Returns whether all calls succeeded. If so, the original call was merely too large, and after
+    /// `MAX_CALL_DURATION` the remaining rows are left to smaller batched calls.
     fn ask_one_by_one(
         &mut self,
         filter: &Arc<Configured>,
@@ -477,7 +486,7 @@ impl Worker {
     }
 }
 
-/// One call. Afterwards there is one verdict a row, or the instance must go.
+/// Makes one filter call. On success there is one verdict per row. On failure the instance must be dropped.
 fn call(
     instance: &mut dyn MessageFilter,
     messages: &Messages<'_>,
@@ -486,15 +495,15 @@ fn call(
     tally: &mut Tally,
 ) -> Result<(), Broke> {
     verdicts.clear();
-    // What others said on this thread is not about these messages.
+    // Discard guest log output left on this thread by earlier calls.
     drop(last_words());
     tally.calls += 1;
-    // An instance that panicked is thrown away and `verdicts` is cleared: nobody sees what is half done.
+    // After a panic the instance is dropped and `verdicts` is cleared, so no partial state is observed.
     let result = catch_unwind(AssertUnwindSafe(|| instance.judge(messages, rows, verdicts)));
     let result = match result {
         Ok(Ok(())) if verdicts.len() == rows.len() => return Ok(()),
         Ok(Ok(())) => {
-            let reason = format!("it gave {} verdicts for {} messages", verdicts.len(), rows.len());
+            let reason = format!("the filter returned {} verdicts for {} messages", verdicts.len(), rows.len());
             Broke { kind: BrokeKind::BadAnswer, reason }
         }
         Ok(Err(broke)) => broke,
@@ -510,11 +519,11 @@ fn make(filter: &Arc<Configured>) -> Result<Box<dyn MessageFilter>, Unavailable>
         made.unwrap_or_else(|panic| Err(Broke { kind: BrokeKind::Panic, reason: panic_text(&*panic) }));
     made.map_err(|broke| Unavailable::Refused {
         class: filter.class().clone(),
-        reason: format!("no instance of it could be made: {broke}"),
+        reason: format!("failed to create an instance: {broke}"),
     })
 }
 
-/// How the last one broke, if there is none that did not.
+/// Returns the last failure if no row got a verdict.
 fn every_one_broke(answers: &[Answer]) -> Option<&Broke> {
     let mut last = None;
     for answer in answers {
@@ -527,7 +536,8 @@ fn every_one_broke(answers: &[Answer]) -> Option<&Broke> {
     last
 }
 
-/// What a call answered. Its last words are about the last message that it returned an error for.
+/// Converts a call's verdicts to results. The guest's last log message belongs to the last message that it
+/// returned an error for.
 fn said(verdicts: &[Verdict]) -> impl Iterator<Item = Answer> + '_ {
     let last_error = verdicts.iter().rposition(|verdict| *verdict == Verdict::Broke);
     let words = move |at| if Some(at) == last_error { last_words() } else { None };
@@ -543,8 +553,8 @@ impl Answer {
             Verdict::Broke => Self::Broke(Broke {
                 kind: BrokeKind::Error,
                 reason: match words() {
-                    Some(words) => format!("it returned an error for this message: {words}"),
-                    None => "it returned an error for this message".to_owned(),
+                    Some(words) => format!("the filter returned an error for this message: {words}"),
+                    None => "the filter returned an error for this message".to_owned(),
                 },
             }),
         }
@@ -557,7 +567,7 @@ impl Answer {
         }
     }
 
-    /// `None` if it was not reached.
+    /// Returns the result in the form used for comparisons, or `None` if the row was not evaluated.
     pub(crate) fn said(&self) -> Option<Said> {
         Some(match self {
             Self::Accept => Said::Accept,
@@ -579,27 +589,27 @@ fn verdicts(answers: &[Answer]) -> u64 {
 
 impl Batch {
     fn new(messages: usize, policy: OnFailure) -> Self {
-        let rows = 0..u32::try_from(messages).expect("a batch counts its messages in 32 bits");
+        let rows = 0..u32::try_from(messages).expect("batch size fits in u32");
         let outcomes = vec![Outcome::Accept; messages];
         Self { policy, outcomes, rows: rows.collect(), decided_by: Vec::new() }
     }
 
-    /// Leaves the messages from `end` on for another turn.
+    /// Leaves the messages from `end` onwards for the next time slice.
     fn end_at(&mut self, end: u32) {
         self.outcomes.truncate(end as usize);
         self.decided_by.truncate(end as usize);
         self.rows.retain(|row| *row < end);
     }
 
-    /// Leaves out what is said of the messages before `first`, which were judged in another turn.
+    /// Drops the outcomes before `first`, which were evaluated in an earlier time slice.
     fn begin_at(&mut self, first: u32) {
         let first = first as usize;
         self.outcomes.drain(..first.min(self.outcomes.len()));
         self.decided_by.drain(..first.min(self.decided_by.len()));
     }
 
-    /// Takes up what the `nth` filter made of the rows; keeps those that go on to the next one. `policy` is for
-    /// those that it broke on.
+    /// Applies the results of the filter at `filter_index` and keeps the rows that continue to the next
+    /// filter. `policy` applies to the rows that failed.
     fn apply(&mut self, filter: &Configured, nth: u8, policy: OnFailure, answers: Vec<Answer>) {
         let mut answers = answers.into_iter();
         let outcomes = &mut self.outcomes;
@@ -613,7 +623,7 @@ impl Batch {
                 let (class, identity) = (filter.class().clone(), Arc::clone(filter.identity()));
                 Arc::new(Failure::Broke { class, identity, broke })
             };
-            match (answers.next().expect("there is one answer a row"), policy) {
+            match (answers.next().expect("one result per row"), policy) {
                 (Answer::Accept, _) => return true,
                 (Answer::Reject, _) => *outcome = Outcome::Reject,
                 (Answer::Reschedule(delay), _) => *outcome = Outcome::Reschedule(delay),
@@ -635,7 +645,7 @@ impl Batch {
         });
     }
 
-    /// A filter that cannot be called: pauses, unless the policy is to deliver.
+    /// Handles a filter that cannot be called. Returns a pause unless the policy is `deliver`.
     fn pass_over(&mut self, unavailable: Unavailable) -> Option<Paused> {
         if self.policy != OnFailure::Deliver {
             return Some(Paused::unavailable(unavailable));
@@ -644,7 +654,7 @@ impl Batch {
         None
     }
 
-    /// All that is left counts as accepted by a filter that was not asked.
+    /// Treats all remaining rows as accepted by a filter that was skipped.
     fn deliver_all(&mut self, failure: Failure) {
         let failure = Arc::new(failure);
         for row in &self.rows {
@@ -653,7 +663,7 @@ impl Batch {
     }
 }
 
-/// The first failure is the one that is told.
+/// Marks a message as delivered despite a failure. Only the first failure is reported.
 fn deliver(outcome: &mut Outcome, failure: &Arc<Failure>) {
     if *outcome == Outcome::Accept {
         *outcome = Outcome::Deliver(Arc::clone(failure));

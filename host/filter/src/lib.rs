@@ -1,17 +1,21 @@
-//! Which messages a subscription gets: bindings, chains, failure policy.
+//! Message filtering for subscriptions: bindings, filter chains and failure policies.
 //!
-//! A binding says which filters stand between a topic and its subscriptions. A chain is what a binding
-//! comes to: its filters in order, ready to be called by a worker. Nothing here knows a socket, a frame
-//! or the disk: bindings are handed in by whoever keeps them.
+//! A binding specifies the filters that apply to a topic's subscriptions. A chain is a resolved binding: its
+//! filters in order, ready to be called by a worker. This crate does no network or disk I/O. The caller
+//! stores the bindings and passes them in.
 //!
-//! Two filters are part of weir, [`tag`] and [`sql92`]: RocketMQ's, behind the same trait as any extension, and
-//! known to bindings by a class name ([`builtins()`]).
+//! Two RocketMQ filters are built in, [`tag`] and [`sql92`]. They implement the same trait as any extension,
+//! and bindings refer to them by class name ([`builtins()`]).
 //!
-//! What RocketMQ groups register for themselves, and which filter judges for them, is in [`groups`].
+//! [`groups`] handles the filters that RocketMQ consumer groups register, and selects the filter for each
+//! group.
 //!
-//! A batch goes: [`Bindings::chain`] (kept as long as the table does not change) → [`Chain::pin`] (which
-//! versions, which fields) → [`Workers::judge`] → [`Worker::judge_turn`] → one [`Outcome`] a message, or
-//! [`Paused`].
+//! To evaluate a batch:
+//!
+//! 1. Get the chain from [`Bindings::chain`], and cache it until the table changes.
+//! 2. Call [`Chain::pin`] to fix the filter versions and the fields that they read.
+//! 3. Submit a job with [`Workers::evaluate`].
+//! 4. In the job, call [`Worker::evaluate_slice`], which returns one [`Outcome`] per message, or [`Paused`].
 
 pub mod binding;
 mod bindings;

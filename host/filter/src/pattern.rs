@@ -1,14 +1,14 @@
-//! Which topics a binding's pattern covers.
+//! Topic patterns of bindings.
 
 use regex::{Regex, RegexBuilder};
 use weir_extension::{Domain, TopicName};
 
 use crate::binding::{BindingError, MAX_PATTERN_BYTES};
 
-/// The most memory that one compiled pattern may take, in bytes.
+/// Memory limit of one compiled pattern, in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 
-/// A text as a pattern that matches it and nothing else.
+/// Escapes `text` to a pattern that matches only that text.
 pub fn literal(text: &str) -> String {
     regex::escape(text)
 }
@@ -18,7 +18,7 @@ pub fn literal(text: &str) -> String {
 pub(crate) struct TopicPattern {
     text: String,
     domain: Option<Domain>,
-    /// As the pattern writes it, the domain dropped.
+    /// The pattern text without the domain.
     expression: String,
     regex: Regex,
 }
@@ -31,14 +31,14 @@ impl TopicPattern {
         };
         if text.is_empty() || text.len() > MAX_PATTERN_BYTES {
             let len = text.len();
-            return Err(refuse(format!("it has {len} bytes, 1 to {MAX_PATTERN_BYTES} are allowed")));
+            return Err(refuse(format!("it has {len} bytes; it must have 1 to {MAX_PATTERN_BYTES}")));
         }
         let bare = text.strip_prefix('^').unwrap_or(text);
         let (domain, expression) = match bare.split_once("://") {
             Some(("persistent", rest)) => (Some(Domain::Persistent), rest),
             Some(("non-persistent", rest)) => (Some(Domain::NonPersistent), rest),
             Some((other, _)) => {
-                let reason = format!("its domain is {other:?}, expected persistent, non-persistent or none");
+                let reason = format!("its domain is {other:?}; expected persistent, non-persistent or no domain");
                 return Err(refuse(reason));
             }
             None => (None, text),
@@ -47,9 +47,9 @@ impl TopicPattern {
             let mut builder = RegexBuilder::new(expression);
             builder.size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES).build()
         };
-        // By itself first: `a)|(b` would become an expression by what is put around it.
+        // Compile the bare expression first. The enclosing group would make `a)|(b` valid.
         let compiled = compile(expression).and_then(|_| compile(&format!(r"\A(?:{expression})\z")));
-        // The lines above the last show where in the pattern, which is shown as a whole already.
+        // Keep only the last line. The others point into the pattern, which the error already quotes.
         let in_a_line = |error: regex::Error| {
             let text = error.to_string();
             text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
@@ -58,17 +58,17 @@ impl TopicPattern {
         Ok(Self { text: text.to_owned(), domain, expression: expression.to_owned(), regex })
     }
 
-    /// As it was written.
+    /// Returns the original pattern text.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether a base topic is covered.
+    /// Returns whether the pattern matches a base topic name.
     pub(crate) fn covers(&self, base: &TopicName) -> bool {
         self.domain.is_none_or(|domain| domain == base.domain()) && self.regex.is_match(base.without_domain())
     }
 
-    /// Whether this pattern and the other are the same expression over a domain that both cover.
+    /// Returns whether both patterns have the same expression and overlapping domains.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let apart = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);
         !apart && self.expression == other.expression

@@ -1,13 +1,13 @@
-//! Candidates at work: they judge again what was judged, beside, and change nothing.
+//! Shadow mode: a candidate version re-evaluates the messages of the active version, without affecting
+//! delivery.
 //!
-//! While a class has a candidate, each batch that its version in force has judged is offered to it: what was
-//! said, and the messages, by reference. The candidate has a thread of its own, behind everything else, which
-//! opens the messages again, has them judged by instances of its own and compares the two. Whoever delivers
-//! waits for nothing: when the thread is behind, or has had its share of a processor, the messages are counted
-//! as skipped and forgotten.
+//! While a class has a candidate, each batch that the active version evaluates is offered to the candidate,
+//! as the verdicts and a reference to the messages. The candidate has its own low-priority thread, which
+//! decodes the messages again, evaluates them on its own instances and compares the verdicts. Delivery never
+//! waits for it. If the thread falls behind or has used its CPU budget, the messages are skipped and counted.
 //!
-//! In `shadow/`: what is compared and told (`comparison`, `costs`), the share of a processor (`pace`), the asking
-//! of a candidate (`beside`), and the same over messages that are stored (`rehearsal`).
+//! Submodules: comparison results (`comparison`, `costs`), the CPU budget (`cpu_throttle`), calls to the
+//! candidate (`evaluate`), and comparison over stored messages (`replay`).
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,69 +39,70 @@ pub(crate) use pace::Pace;
 
 use crate::workers::panic_text;
 
-/// How many batches may wait for one candidate …
+/// Maximum number of batches queued for one candidate.
 const MAX_WAITING: usize = 64;
 
-/// … and how many bytes of messages they may hold, after the first.
+/// Maximum bytes of messages queued for one candidate. The first batch is admitted regardless of its size.
 const MAX_WAITING_BYTES: usize = 4 << 20;
 
-/// How far the threads of candidates stand back when the processors are busy (`nice`): a third of what others
-/// get. Further back, a deadline, which goes by the clock, would be missed by waiting for a processor.
+/// `nice` value of candidate threads, which gives them a third of the CPU share of other threads under load.
+/// At a lower priority, waiting for a CPU would cause missed wall-clock deadlines.
 const NICE: i32 = 5;
 
-/// Messages of which a view can be made at any time, with any fields.
+/// Messages from which a view with any fields can be built at any time.
 pub trait Viewable {
-    /// How many bytes they hold: what waits for a candidate is bounded by that.
+    /// Returns their size in bytes, which counts towards the candidate's queue limit.
     fn bytes(&self) -> usize;
 
-    /// Opens them and hands a view of them to `judge`, once: rows as they were when they were judged.
+    /// Decodes the messages and calls `evaluate` once with a view of them. The rows are the same as in the
+    /// original evaluation.
     ///
     /// # Errors
-    /// When they cannot be opened.
+    /// If the messages cannot be decoded.
     fn view(&self, fields: &Arc<[Field]>, judge: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String>;
 
-    /// Which message a row is.
+    /// Identifies the message in a row.
     fn place(&self, row: u32) -> Place;
 }
 
-/// A message, as people name it.
+/// Identifies a message in reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The topic that it lies in, partition and all.
+    /// The topic name, including the partition.
     pub topic: String,
-    /// The subscription that it was judged for, if it was for one.
+    /// The subscription that the message was evaluated for, if any.
     pub subscription: Option<String>,
-    /// Its id, as the protocol's clients write it.
+    /// The message ID, in the format of the protocol's clients.
     pub id: String,
 }
 
-/// The candidates that judge, each beside the version in force of its class.
+/// The candidates that run in shadow mode, each compared with the active version of its class.
 pub struct Shadows {
     extensions: Arc<Extensions>,
-    /// What all of them may have of one processor, in millionths.
+    /// CPU budget of all candidates together, in millionths of one CPU.
     share: u32,
-    /// By [`Candidate::id`]. Locked for moments, by whoever looks a chain up or asks how it stands.
+    /// By [`Candidate::id`]. Locked briefly for chain lookups and status queries.
     all: Mutex<HashMap<u64, Arc<Shadow>>>,
-    /// How many have a share.
+    /// Number of candidates that share the CPU budget.
     active: Arc<AtomicUsize>,
 }
 
-/// One candidate that judges.
+/// One running shadow candidate.
 pub(crate) struct Shadow {
     candidate: Arc<Candidate>,
-    /// Taken once it has ended. Locked for moments.
+    /// `None` once the shadow has ended. Locked briefly.
     queue: Mutex<Option<Sender<Job>>>,
     ended: AtomicBool,
     waiting_bytes: AtomicUsize,
     pace: Pace,
     active: Arc<AtomicUsize>,
-    /// Messages that the version in force judged, and this one did not, to keep within its bounds.
+    /// Messages that the active version evaluated and the candidate skipped to stay within its limits.
     skipped: AtomicU64,
-    /// Locked by its thread once a batch, and by who asks.
+    /// Locked once per batch by the shadow thread, and by status queries.
     seen: Mutex<Comparison>,
 }
 
-/// A filter's candidate, as a chain calls it.
+/// A chain's handle to a filter's shadow candidate.
 #[derive(Clone)]
 pub(crate) struct Beside {
     shadow: Arc<Shadow>,
@@ -109,22 +110,22 @@ pub(crate) struct Beside {
     config: Option<Arc<Value>>,
 }
 
-/// What a filter said of the messages of a batch: to be offered, with the messages, to its candidate.
+/// The active filter's verdicts for one batch, to be offered to its candidate along with the messages.
 pub struct Asked {
     beside: Beside,
     said: Vec<(u32, Said)>,
     took: Duration,
 }
 
-/// A batch that waits for a candidate.
+/// A batch queued for a candidate.
 struct Job {
     asked: Asked,
     messages: Arc<dyn Viewable + Send + Sync>,
 }
 
 impl Shadows {
-    /// For the candidates of this table. `share` is what all of them together may have of one processor, in
-    /// millionths.
+    /// Creates the shadow runner for a registry's candidates. `cpu_ppm` is their combined CPU budget, in
+    /// millionths of one CPU.
     pub fn new(extensions: Arc<Extensions>, share: u32) -> Arc<Self> {
         let shadows = Arc::new(Self { extensions, share, all: Mutex::default(), active: Arc::default() });
         let this = Arc::downgrade(&shadows);
@@ -136,17 +137,17 @@ impl Shadows {
         shadows
     }
 
-    /// The table whose candidates they are.
+    /// Returns the registry that holds the candidates.
     pub(crate) fn extensions(&self) -> &Arc<Extensions> {
         &self.extensions
     }
 
-    /// What all candidates together may have of one processor, in millionths.
+    /// Returns the combined CPU budget of all candidates, in millionths of one CPU.
     pub fn share(&self) -> u32 {
         self.share
     }
 
-    /// How the candidate of a class compares; `None` if there is none.
+    /// Returns the comparison for a class's candidate, or `None` if it has no candidate.
     pub fn diff(&self, class: &ClassName) -> Option<Diff> {
         let candidate = self.extensions.candidate(class)?;
         let in_force = self.extensions.info(class)?;
@@ -154,23 +155,24 @@ impl Shadows {
         let in_force = Contender { version: in_force.version, sha256: in_force.sha256 };
         Some(match shadow {
             Some(shadow) => {
-                // Locked until it is known whether the candidate was stopped for what is seen.
+                // Hold the lock while reading the candidate's state, so that the state is consistent with the
+                // comparison.
                 let seen = shadow.seen.lock();
                 seen.clone().told(in_force, &candidate, shadow.skipped.load(Ordering::Relaxed))
             }
-            // Nothing has been judged since it came.
+            // No message has been evaluated since the candidate was registered.
             None => Comparison::default().told(in_force, &candidate, 0),
         })
     }
 
-    /// How all candidates compare.
+    /// Returns the comparisons of all candidates.
     pub fn diffs(&self) -> Vec<Diff> {
         let with_one = self.extensions.list().into_iter().filter(|extension| extension.candidate.is_some());
         with_one.filter_map(|extension| self.diff(&extension.class)).collect()
     }
 
-    /// The candidate of a class, for a binding that brings this configuration or none. Starts its thread, if
-    /// this is the first one to ask.
+    /// Returns a handle to a class's candidate, for a binding with the given configuration. The first call
+    /// starts the candidate's thread.
     pub(crate) fn beside(&self, class: &ClassName, config: Option<&Value>) -> Option<Beside> {
         let candidate = self.extensions.candidate(class)?;
         if candidate.stopped().is_some() {
@@ -188,13 +190,13 @@ impl Shadows {
         let shadow = match Shadow::start(Arc::clone(candidate), self.share, Arc::clone(&self.active)) {
             Ok(shadow) => shadow,
             Err(error) => {
-                warn!(class = %candidate.class(), %error, "no thread for a candidate; it does not judge");
+                warn!(class = %candidate.class(), %error, "failed to start the shadow thread; the candidate evaluates no messages");
                 return None;
             }
         };
         all.insert(candidate.id(), Arc::clone(&shadow));
         drop(all);
-        // It may have gone between the two looks at the table.
+        // The candidate may have been removed since the registry lookup.
         self.end_those_gone();
         Some(shadow)
     }
@@ -239,7 +241,7 @@ impl Shadow {
         Ok(shadow)
     }
 
-    /// Nothing more is judged; what waits is forgotten.
+    /// Stops evaluation and discards the queued batches.
     fn end(&self) {
         if !self.ended.swap(true, Ordering::Relaxed) {
             self.active.fetch_sub(1, Ordering::Relaxed);
@@ -247,7 +249,7 @@ impl Shadow {
         *self.queue.lock() = None;
     }
 
-    /// Whether one more batch may come, of so many messages; they are counted if not.
+    /// Returns whether another batch can be queued. If not, counts its messages as skipped.
     fn has_room(&self, messages: usize) -> bool {
         if self.ended.load(Ordering::Relaxed) {
             return false;
@@ -264,7 +266,7 @@ impl Shadow {
         self.skipped.fetch_add(messages as u64, Ordering::Relaxed);
     }
 
-    /// Queues a batch, unless there is no place.
+    /// Queues a batch, or skips it if the queue is full.
     fn take(&self, asked: Asked, messages: Arc<dyn Viewable + Send + Sync>) {
         let (bytes, count) = (messages.bytes(), asked.said.len());
         self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -279,10 +281,10 @@ impl Shadow {
         }
     }
 
-    /// Its thread.
+    /// Main loop of the shadow thread.
     fn work(&self, jobs: &Receiver<Job>) {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
-            warn!(class = %self.candidate.class(), %error, "a candidate's thread does not stand back");
+            warn!(class = %self.candidate.class(), %error, "failed to lower the priority of the shadow thread");
         }
         let mut asker = Asker::new(Arc::clone(&self.candidate));
         while let Ok(Job { asked, messages }) = jobs.recv() {
@@ -290,17 +292,17 @@ impl Shadow {
                 return;
             }
             let began = thread_cpu_time();
-            // It judges for nobody: what is half done is nothing that anybody sees.
+            // Shadow results do not affect delivery, so partial state after a panic is harmless.
             let judged = catch_unwind(AssertUnwindSafe(|| self.judge(&mut asker, &asked, &*messages)));
             if let Err(panic) = judged {
-                error!(class = %self.candidate.class(), panic = panic_text(&*panic), "a candidate's thread panicked");
-                self.candidate.stop(format!("judging it panicked: {}", panic_text(&*panic)));
+                error!(class = %self.candidate.class(), panic = panic_text(&*panic), "shadow thread panicked");
+                self.candidate.stop(format!("evaluation panicked: {}", panic_text(&*panic)));
             }
             self.waiting_bytes.fetch_sub(messages.bytes(), Ordering::Relaxed);
             self.pace.spend(thread_cpu_time().saturating_sub(began), self.active.load(Ordering::Relaxed));
             if let Some(reason) = self.candidate.stopped() {
                 let (class, version) = (self.candidate.class(), self.candidate.version());
-                warn!(%class, version, reason, "candidate stopped; what is in force goes on");
+                warn!(%class, version, reason, "candidate stopped; the active version is unaffected");
                 self.end();
                 return;
             }
@@ -313,7 +315,7 @@ impl Shadow {
         let mut seen = self.seen.lock();
         seen.cost(asked.said.len(), asked.took, answered.took);
         for ((row, said), answer) in asked.said.iter().zip(&answered.answers) {
-            // The last differences are kept there, for who asks.
+            // The comparison retains the latest differences for status queries.
             let _kept = seen.compare(*said, answer, || messages.place(*row));
         }
         asker.stop_if_due();
@@ -321,7 +323,7 @@ impl Shadow {
 }
 
 impl Beside {
-    /// Notes what the filter said, if the candidate has room for it.
+    /// Records the active filter's verdicts, if the candidate has capacity for the batch.
     pub(crate) fn asked(
         &self,
         said: impl ExactSizeIterator<Item = (u32, Option<Said>)>,
@@ -330,19 +332,19 @@ impl Beside {
         if !self.shadow.has_room(said.len()) {
             return None;
         }
-        // Of a message that was not reached, nothing was said.
+        // A message that was not evaluated has no verdict.
         let said = said.filter_map(|(row, said)| Some((row, said?))).collect();
         Some(Asked { beside: self.clone(), said, took })
     }
 }
 
 impl Asked {
-    /// Leaves out what was said of the messages from `end` on.
+    /// Drops the verdicts from row `end` onwards.
     pub(crate) fn end_at(&mut self, end: u32) {
         self.said.retain(|(row, _)| *row < end);
     }
 
-    /// Hands the messages to the candidate, and does not wait for it.
+    /// Queues the messages for the candidate without blocking.
     pub fn offer(self, messages: &Arc<dyn Viewable + Send + Sync>) {
         let shadow = Arc::clone(&self.beside.shadow);
         shadow.take(self, Arc::clone(messages));

@@ -1,20 +1,20 @@
-//! SQL92 expressions over the properties of a message, as RocketMQ has them: `a > 5 AND b IN ('x', 'y')`.
+//! RocketMQ SQL92 expressions over message properties: `a > 5 AND b IN ('x', 'y')`.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | `lexer` | text to tokens |
-//! | `parser` | tokens to an expression, with RocketMQ's checks |
-//! | `expression` | what an expression is, and evaluating it |
-//! | `value` | values of one type, compared with another as Java does |
+//! | `lexer` | splits the text into tokens |
+//! | `parser` | builds an expression, with RocketMQ's checks |
+//! | `expression` | the syntax tree and its evaluation |
+//! | `value` | comparisons between types, with Java semantics |
 //!
-//! All properties are texts. A text is compared with a number as a number of that literal's type: `3.5 > 3`
-//! is an error, since 3 is whole, `3.5 > 3.0` is true. What is neither true nor false, and what ends in an
-//! error (a text that is no number), does not match: it is no fault of the filter.
+//! All properties are strings. A string that is compared with a number is parsed as the type of that literal:
+//! `3.5 > 3` is an error because 3 is an integer, while `3.5 > 3.0` is true. An expression that evaluates to
+//! NULL or to an error (such as a non-numeric string) does not match, and does not count as a filter failure.
 //!
-//! Source: RocketMQ's `filter` module of 4.2.0, and `CONTAINS`, `STARTSWITH`, `ENDSWITH` of 5.1.3. Two things
-//! are other here: zero may be written as a decimal (`0.0`), and what would be nested deeper than
-//! [`MAX_DEPTH`] is refused. As there, what follows a whole expression is passed over, if it is made of
-//! tokens: `a = 3 b` is `a = 3`. `weir.Sql92`, which owes RocketMQ nothing, refuses it.
+//! Source: the `filter` module of RocketMQ 4.2.0, and `CONTAINS`, `STARTSWITH` and `ENDSWITH` from 5.1.3.
+//! There are two differences: zero may be written as a decimal (`0.0`), and nesting deeper than [`MAX_DEPTH`]
+//! is rejected. As in RocketMQ, valid tokens after a complete expression are ignored, so `a = 3 b` means `a =
+//! 3`. The `weir.Sql92` filter need not be compatible with RocketMQ and rejects them.
 
 mod expression;
 mod lexer;
@@ -33,16 +33,16 @@ use weir_extension::{Broke, Field, MessageFilter, Messages, Verdict};
 use crate::column::Column;
 use expression::Expression;
 
-/// The longest expression, in bytes.
+/// Maximum length of an expression, in bytes.
 pub const MAX_SQL92_EXPRESSION: usize = 64 * 1024;
 
-/// How deep parentheses, signs, NOTs and comparisons may lie in each other.
+/// Maximum nesting depth of parentheses, signs, NOTs and comparisons.
 pub const MAX_DEPTH: usize = 100;
 
-/// The most properties that an expression may name.
+/// Maximum number of distinct properties in an expression.
 pub const MAX_PROPERTIES: usize = 256;
 
-/// An expression, compiled. Evaluating it allocates nothing.
+/// A compiled expression. Evaluation does not allocate.
 #[derive(Debug)]
 pub struct Sql92 {
     expression: Expression,
@@ -50,34 +50,35 @@ pub struct Sql92 {
     passed_over: Option<Sql92Error>,
 }
 
-/// Why a text is no expression.
+/// Reason that an expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Sql92Error {
-    /// It is too long.
-    #[error("the expression has {length} bytes; at most {MAX_SQL92_EXPRESSION} are taken")]
+    /// The expression is too long.
+    #[error("the expression has {length} bytes; the limit is {MAX_SQL92_EXPRESSION}")]
     TooLong {
-        /// How many bytes it has.
+        /// Its length in bytes.
         length: usize,
     },
-    /// Something is wrong at a place.
+    /// A syntax error.
     #[error("at character {position} of the expression: {reason}")]
     At {
-        /// Which character, counted from 1.
+        /// The character position, starting at 1.
         position: usize,
-        /// What was expected and what is there.
+        /// What was expected and what was found.
         reason: String,
     },
 }
 
-/// What evaluating an expression for one message comes to.
+/// The result of evaluating an expression for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truth {
-    /// True, or false.
+    /// TRUE or FALSE.
     Known(bool),
-    /// Neither: NULL.
+    /// NULL.
     Unknown,
-    /// It has no value for this message: a text that is no number is compared with one, say.
+    /// Evaluation failed for this message, for example because a non-numeric string was compared with a
+    /// number.
     Error,
 }
 
@@ -98,29 +99,32 @@ impl Sql92 {
         Ok(Self { expression, properties: properties.into(), passed_over: passed_over.map(told) })
     }
 
-    /// What follows the expression in its text and is passed over, as RocketMQ does it, as the error that it is elsewhere.
+    /// Returns an error for trailing tokens after the expression, if there are any. RocketMQ ignores them,
+    /// and stricter callers report this error.
     pub fn passed_over(&self) -> Option<&Sql92Error> {
         self.passed_over.as_ref()
     }
 
-    /// The properties that it names, each once. [`matches`](Self::matches) asks for them by their place here.
+    /// Returns the distinct properties in the expression. [`matches`](Self::matches) requests them by their
+    /// index in this list.
     pub fn properties(&self) -> &[Arc<str>] {
         &self.properties
     }
 
-    /// A property, and the text that it has in every message that is wanted, if there is one that has to have one. Whoever looks
-    /// for it first need not evaluate the expression for all others.
+    /// Returns a property and the value that it must have in every matching message, if there is such a pair.
+    /// A caller can check it first and skip evaluation for all other messages.
     pub fn required(&self) -> Option<(&str, &str)> {
         self.expression.required().map(|(place, text)| (&*self.properties[place], text))
     }
 
-    /// Whether a message is wanted; `property` gives the value of the property at a place, if the message has it.
+    /// Returns whether a message matches. `property` returns the message's value for a property index, if
+    /// present.
     #[inline]
     pub fn matches<'a>(&self, property: impl Fn(usize) -> Option<&'a str>) -> bool {
         self.expression.truth(&property) == Ok(Some(true))
     }
 
-    /// As [`matches`](Self::matches), with the reason of a no.
+    /// Like [`matches`](Self::matches), but distinguishes FALSE, NULL and errors.
     pub fn evaluate<'a>(&self, property: impl Fn(usize) -> Option<&'a str>) -> Truth {
         match self.expression.truth(&property) {
             Ok(Some(known)) => Truth::Known(known),
@@ -130,7 +134,7 @@ impl Sql92 {
     }
 }
 
-/// `weir.Sql92`.
+/// The `weir.Sql92` filter.
 pub(crate) struct Sql92Filter {
     expression: Arc<Sql92>,
     column: Column,

@@ -1,7 +1,7 @@
-//! Tag expressions, as RocketMQ has them: `TagA || TagB`, or `*`.
+//! RocketMQ tag expressions: `TagA || TagB`, or `*`.
 //!
-//! A tag is compared by its hash, and then by its text: an index of a queue holds hashes alone, and two tags
-//! may have one hash. What is said here of a text is exact; what is said of a hash is a *maybe*.
+//! A tag is compared by hash and then by text, because a queue index stores only hashes and two tags may
+//! collide. A match on the text is exact, while a match on the hash may be a false positive.
 //!
 //! Source: RocketMQ `FilterAPI.buildSubscriptionData` and `ExpressionMessageFilter`.
 
@@ -11,31 +11,31 @@ use weir_extension::{Broke, Field, MessageFilter, Messages, Verdict};
 
 use crate::column::Column;
 
-/// The longest expression, in bytes.
+/// Maximum length of an expression, in bytes.
 pub const MAX_TAG_EXPRESSION: usize = 64 * 1024;
 
-/// A tag expression, compiled.
+/// A compiled tag expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagExpression {
-    /// Sorted by hash, then by text; `None` stands for all messages, those without a tag included.
+    /// Sorted by hash, then by text. `None` matches all messages, including those without a tag.
     tags: Option<Box<[Tag]>>,
 }
 
-/// Its hash and its text.
+/// A tag's hash and text.
 type Tag = (i32, Box<str>);
 
-/// Why a text is no tag expression.
+/// Reason that a tag expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TagError {
-    /// It is too long.
-    #[error("the tag expression has {length} bytes; at most {MAX_TAG_EXPRESSION} are taken")]
+    /// The expression is too long.
+    #[error("the tag expression has {length} bytes; the limit is {MAX_TAG_EXPRESSION}")]
     TooLong {
-        /// How many bytes it has.
+        /// Its length in bytes.
         length: usize,
     },
-    /// It names no tag.
-    #[error("the tag expression {text:?} names no tag; expected `*`, or tags with `||` between them")]
+    /// The expression contains no tag.
+    #[error("the tag expression {text:?} contains no tag; expected `*`, or tags separated by `||`")]
     NoTag {
         /// The expression.
         text: String,
@@ -43,7 +43,8 @@ pub enum TagError {
 }
 
 impl TagExpression {
-    /// Compiles an expression. Blanks around a tag are not part of it; nothing and `*` stand for all messages.
+    /// Compiles an expression. White space around a tag is ignored. An empty expression and `*` match all
+    /// messages.
     ///
     /// # Errors
     /// See [`TagError`].
@@ -64,12 +65,12 @@ impl TagExpression {
         Ok(Self { tags: Some(tags.into()) })
     }
 
-    /// Whether it stands for all messages.
+    /// Returns whether the expression matches all messages.
     pub fn is_all(&self) -> bool {
         self.tags.is_none()
     }
 
-    /// The tag that it names, if that is one alone.
+    /// Returns the tag if the expression has exactly one.
     pub fn only(&self) -> Option<&str> {
         match self.tags.as_deref() {
             Some([(_, tag)]) => Some(tag),
@@ -77,14 +78,14 @@ impl TagExpression {
         }
     }
 
-    /// Whether a message with this tag, or without one, is wanted.
+    /// Returns whether a message with this tag, or without a tag, matches.
     pub fn matches(&self, tag: Option<&str>) -> bool {
         let Some(tags) = &self.tags else { return true };
         let Some(tag) = tag else { return false };
         same_hash(tags, tag_hash(tag)).iter().any(|(_, own)| **own == *tag)
     }
 
-    /// Whether a message whose tag has this hash may be wanted.
+    /// Returns whether a message whose tag has this hash may match.
     pub fn may_match(&self, hash: i32) -> bool {
         self.tags.as_ref().is_none_or(|tags| !same_hash(tags, hash).is_empty())
     }
@@ -96,12 +97,12 @@ fn same_hash(tags: &[Tag], hash: i32) -> &[Tag] {
     &tags[from..from + n]
 }
 
-/// As Java's `trim`: everything up to the blank.
+/// Java's `String.trim`: strips characters up to U+0020.
 fn trim(tag: &str) -> &str {
     tag.trim_matches(|c| c <= ' ')
 }
 
-/// The hash of a tag: Java's `String.hashCode`, over UTF-16. That of no tag is 0.
+/// Hashes a tag with Java's `String.hashCode`, over UTF-16 units. The empty tag hashes to 0.
 pub fn tag_hash(tag: &str) -> i32 {
     let add = |hash: i32, unit: i32| hash.wrapping_mul(31).wrapping_add(unit);
     if tag.is_ascii() {
@@ -110,7 +111,7 @@ pub fn tag_hash(tag: &str) -> i32 {
     tag.encode_utf16().fold(0, |hash, unit| add(hash, unit.into()))
 }
 
-/// `weir.Tag`: judges by one property.
+/// The `weir.Tag` filter, which matches one property against a tag expression.
 pub(crate) struct TagFilter {
     expression: Arc<TagExpression>,
     column: Column,
@@ -147,16 +148,16 @@ mod tests {
     fn check(expression: &str, matching: &[&str], others: &[&str]) {
         let compiled = TagExpression::new(expression).unwrap();
         for tag in matching {
-            assert!(compiled.matches(Some(tag)), "{expression:?} wants {tag:?}");
+            assert!(compiled.matches(Some(tag)), "{expression:?} should match {tag:?}");
             assert!(compiled.may_match(tag_hash(tag)));
         }
         for tag in others {
-            assert!(!compiled.matches(Some(tag)), "{expression:?} does not want {tag:?}");
+            assert!(!compiled.matches(Some(tag)), "{expression:?} should not match {tag:?}");
         }
     }
 
     #[test]
-    fn hashes_are_those_of_java() {
+    fn tag_hash_matches_java() {
         let known = [
             ("TagA", 2_598_919),
             ("TagB", 2_598_920),
@@ -185,17 +186,17 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_wanted_by_a_star() {
+    fn star_and_empty_expression_match_everything() {
         for all in ["", "*"] {
             let compiled = TagExpression::new(all).unwrap();
             assert!(compiled.is_all() && compiled.matches(None) && compiled.may_match(7));
         }
         let one = TagExpression::new("a").unwrap();
-        assert!(!one.matches(None), "a message without a tag has none of those named");
+        assert!(!one.matches(None), "a message without a tag does not match");
     }
 
     #[test]
-    fn tags_with_one_hash_are_told_apart() {
+    fn colliding_tags_are_distinguished() {
         for (wanted, twin) in [("Aa", "BB"), ("AaAa", "BBBB"), ("中文", "丮敨")] {
             let compiled = TagExpression::new(wanted).unwrap();
             assert_eq!(tag_hash(wanted), tag_hash(twin), "{wanted} {twin}");
@@ -206,12 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_tag_is_refused() {
+    fn empty_or_oversized_expression_is_rejected() {
         for text in ["||", " ", "|| || "] {
             let error = TagExpression::new(text).unwrap_err();
             assert!(matches!(error, TagError::NoTag { .. }), "{error}");
         }
         let error = TagExpression::new(&"a".repeat(1 << 20)).unwrap_err();
-        assert_eq!(error.to_string(), "the tag expression has 1048576 bytes; at most 65536 are taken");
+        assert_eq!(error.to_string(), "the tag expression has 1048576 bytes; the limit is 65536");
     }
 }

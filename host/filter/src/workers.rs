@@ -1,14 +1,14 @@
-//! The threads that judge: a fixed number, each with warm instances of its own.
+//! Filter worker pool: a fixed number of threads, each with its own cached filter instances.
 //!
-//! Nothing ends a loop in a native library. A watch notices a thread that is held for long and starts
-//! another in its place, so that only the subscription waits whose filter it is; how many threads may be
-//! lost that way has a ceiling.
+//! A loop in a native library cannot be interrupted. A watchdog detects a thread that is blocked for too long
+//! and starts a replacement, so that only the subscription with the hung filter waits. The number of threads
+//! that can be lost this way is limited.
 //!
-//! Work by filters that may not work at all has threads of its own, one for those that are new and one for those that have
-//! broken lately. One that has worked, and loops now, takes a thread from those that work once for each subscription.
+//! Filters that may not work run on separate threads: one for new filters and one for filters that failed
+//! recently. A filter that worked before and now loops takes one regular thread per subscription.
 //!
-//! One more thread is spare: while [scans](Workers::scan) keep all of those, other work is offered to it as well, so that a
-//! message of a quiet topic does not wait for the end of somebody's turn.
+//! There is also one spare thread. While [scans](Workers::scan) occupy all regular threads, other jobs are
+//! also offered to the spare one, so that a message of a quiet topic does not wait for a time slice to end.
 
 mod queue;
 mod seat;
@@ -31,38 +31,38 @@ pub use seat::{Held, Judging};
 use seat::{Seat, Watched};
 pub use worker::Worker;
 
-/// How many batches wait for each thread before callers wait in turn.
+/// Number of queued batches per thread, beyond which callers wait for a permit.
 const QUEUED_PER_THREAD: usize = 16;
 
-/// How many offers wait for the spare thread, at most: it may be held.
+/// Maximum number of jobs offered to the spare thread, which may itself be blocked.
 const MAX_OFFERED: usize = 256;
 
-/// How long one call of an extension runs or blocks before it counts as one that does not come back. Components end
-/// at their deadline instead.
+/// How long one extension call may run or block before it counts as hung. Components are stopped at their
+/// deadline instead.
 const HELD_AFTER: Duration = Duration::from_secs(10);
 
-/// Another thread is started in place of one that is held, where work waits for it after this part of that time …
+/// If jobs are queued, a blocked thread is replaced early, after the hang timeout divided by this.
 const SOONER: u32 = 5;
-/// … if no more than this many are held: it is not known yet which filter is to be given up.
+/// Early replacement stops at this many blocked threads, because the filter to disable is not yet known.
 const MAX_HELD_SOONER: usize = 4;
 
-/// The most threads of one lane that may be held at once and have another in their place. Beyond, there are fewer.
+/// Maximum number of blocked threads per lane that get a replacement. Beyond this the lane shrinks.
 const MAX_HELD: usize = 16;
 
-/// A thread without work closes the instances of versions that have gone after so long.
+/// Idle time after which a thread drops the instances of unloaded versions.
 const IDLE: Duration = Duration::from_secs(1);
 
 struct Job {
     work: Box<dyn FnOnce(&mut Worker) + Send>,
-    /// Who wants to be told if a filter holds it.
+    /// Set if the caller must be notified when a filter hangs.
     watched: Option<Watched>,
-    /// What it takes in the queue, until it is done.
+    /// The job's queue permit, held until it finishes.
     place: Option<OwnedSemaphorePermit>,
-    /// Counts it among the scans, as long.
+    /// Counts the job as a scan until it finishes.
     scan: Option<Arc<()>>,
 }
 
-/// Threads that share a queue.
+/// A set of threads that share a queue.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
     Of(Standing),
@@ -73,7 +73,7 @@ impl Lane {
     const WORKS: Self = Self::Of(Standing::Works);
     const ALL: [Self; 4] = [Self::WORKS, Self::Spare, Self::Of(Standing::New), Self::Of(Standing::Broke)];
 
-    /// Of the filters that they ask.
+    /// Returns the health of the filters that this lane runs.
     fn standing(self) -> Standing {
         match self {
             Self::Of(standing) => standing,
@@ -82,35 +82,35 @@ impl Lane {
     }
 }
 
-/// What a thread takes from its queue.
+/// An item in a lane's queue.
 enum Next {
     Job(Job),
-    /// It stands in two queues, and is his who comes first.
+    /// A job that is in two queues. The first thread to reach it runs it.
     Offered(Arc<Mutex<Option<Job>>>),
     End,
 }
 
-/// The pool of judging threads. Dropping it waits until they have finished the work in hand, but not for
-/// one that an extension holds.
+/// The pool of filter worker threads. Dropping it waits for running jobs to finish, except on threads that an
+/// extension blocks.
 pub struct Workers {
     n_threads: usize,
-    /// One for each batch that may wait or run.
+    /// One permit per queued or running batch.
     places: Arc<Semaphore>,
-    /// Each scan that waits or runs has a clone.
+    /// Each queued or running scan holds a clone.
     scans: Arc<()>,
-    /// By [`Lane`].
+    /// Indexed by [`Lane`].
     threads: Arc<[Threads; 4]>,
     watch: Option<JoinHandle<()>>,
-    /// Dropped, it ends the watch.
+    /// Dropping it stops the watchdog.
     stop: Option<Sender<()>>,
 }
 
-/// The queues of all lanes. Bounded by the places, but for what waits for filters that may not work: those are batches
-/// that somebody waits for, one for each subscription that has such a filter, and one for each pull of RocketMQ's.
+/// The queues of all lanes, bounded by the permits. Jobs for suspect filters hold no permit, but each has a
+/// waiting caller: one per subscription with such a filter, and one per RocketMQ pull.
 struct Queues {
     by_standing: [Queue<Next>; 3],
     spare: Queue<Next>,
-    /// The pool is being dropped: nothing is handed on.
+    /// Set while the pool is being dropped. Jobs are then no longer moved between lanes.
     closing: AtomicBool,
 }
 
@@ -123,35 +123,35 @@ impl Queues {
     }
 }
 
-/// Those of one lane, and what replaces those that are held.
+/// The threads of one lane, with the state needed to replace blocked ones.
 struct Threads {
     of: Lane,
     queues: Arc<Queues>,
     began: Instant,
     held_after: Duration,
-    /// As many as there should be, and those that are held.
+    /// The regular threads, plus the blocked ones that were replaced.
     all: Mutex<Vec<Thread>>,
 }
 
 struct Thread {
     seat: Arc<Seat>,
     handle: JoinHandle<()>,
-    /// Disconnected when it ends.
+    /// Disconnects when the thread exits.
     end: Receiver<()>,
 }
 
-/// The work panicked. The panic is in the log and its thread goes on.
+/// A job panicked. The panic is logged and the thread continues.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the work panicked: {0}")]
+#[error("the filter job panicked: {0}")]
 pub struct Panicked(String);
 
 impl Panicked {
     fn unless_told<T>(told: Result<Result<T, Self>, oneshot::error::RecvError>) -> Result<T, Self> {
-        told.unwrap_or_else(|_gone| Err(Self("its thread has ended".to_owned())))
+        told.unwrap_or_else(|_gone| Err(Self("the worker thread has exited".to_owned())))
     }
 }
 
-/// For those who do a part of the work off the judging threads.
+/// For callers that run part of the job outside the filter workers.
 impl From<tokio::task::JoinError> for Panicked {
     fn from(error: tokio::task::JoinError) -> Self {
         Self(error.to_string())
@@ -159,15 +159,15 @@ impl From<tokio::task::JoinError> for Panicked {
 }
 
 impl Workers {
-    /// Starts `n` threads, at least one.
+    /// Starts a pool with `n` regular threads, and at least one.
     ///
     /// # Panics
-    /// When the system gives no thread.
+    /// If a thread cannot be spawned.
     pub fn new(n: usize) -> Self {
         Self::held_after(n, HELD_AFTER)
     }
 
-    /// As [`new`](Self::new), with another time after which a thread counts as held: for tests of those who judge.
+    /// Like [`new`](Self::new), with a custom hang timeout. For tests of this crate's callers.
     #[doc(hidden)]
     pub fn held_after(n: usize, held_after: Duration) -> Self {
         let n = n.max(1);
@@ -182,7 +182,7 @@ impl Workers {
         });
         for (these, n) in threads.iter().zip([n, 1, 1, 1]) {
             let started: std::io::Result<Vec<Thread>> = (0..n).map(|_| these.start()).collect();
-            *these.all.lock() = started.expect("the system gives a thread");
+            *these.all.lock() = started.expect("spawn a filter worker thread");
         }
         let threads = Arc::new(threads);
         let (stop, stopped) = bounded(0);
@@ -193,29 +193,28 @@ impl Workers {
                 watched.iter().for_each(Threads::look_after);
             }
         });
-        // Work that is held keeps its place.
+        // Hung jobs keep their permits, so allow for them.
         let places = Arc::new(Semaphore::new(n * (1 + QUEUED_PER_THREAD) + MAX_HELD));
-        let watch = Some(watch.expect("the system gives a thread"));
+        let watch = Some(watch.expect("spawn the watchdog thread"));
         Self { n_threads: n, places, scans: Arc::default(), threads, watch, stop: Some(stop) }
     }
 
-    /// How many threads judge by filters that work.
+    /// Returns the number of regular threads, which run healthy filters.
     pub fn n_threads(&self) -> usize {
         self.n_threads
     }
 
-    /// How many threads an extension holds at this moment, those that have another in their place included.
+    /// Returns the number of threads that extensions currently block, including replaced ones.
     pub fn held(&self) -> usize {
         self.threads.iter().map(Threads::held).sum()
     }
 
-    /// Runs `work` on one of the threads and gives back what it returns: one hop a batch.
+    /// Runs `work` on a worker thread and returns its result. Use one job per batch.
     ///
-    /// Waits for a place first, in the order of callers. Once it has one, dropping the future does not
-    /// stop the work.
+    /// Waits for a permit first, in FIFO order. After that, dropping the future does not cancel the job.
     ///
     /// # Errors
-    /// When the work panicked.
+    /// If the job panicked.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
@@ -225,9 +224,9 @@ impl Workers {
         Panicked::unless_told(told.await)
     }
 
-    /// As [`run`](Self::run), for work that judges by this chain: gives back what is under way. Dropping that stops what has not
-    /// begun. Nothing ends a call of
-    /// a native library, so whoever waits is told if one does not come back.
+    /// Like [`run`](Self::run), for a job that evaluates messages with `chain`. Returns a handle, and
+    /// dropping it cancels the job if it has not started. A call into a native library cannot be interrupted,
+    /// so the handle reports a hung call.
     pub async fn judge<T: Send + 'static>(
         &self,
         chain: &Pinned,
@@ -236,7 +235,7 @@ impl Workers {
         self.queue_watched(chain, work, None).await
     }
 
-    /// As [`judge`](Self::judge), for who has much to do: it leaves the spare thread to others.
+    /// Like [`evaluate`](Self::evaluate), for bulk work. A scan never uses the spare thread.
     pub async fn scan<T: Send + 'static>(
         &self,
         chain: &Pinned,
@@ -270,14 +269,14 @@ impl Workers {
             let done = catch_unwind(AssertUnwindSafe(|| work(worker)));
             let done = done.map_err(|panic| {
                 let text = panic_text(&*panic);
-                tracing::error!(panic = text, "a judging thread caught a panic and goes on");
-                // Whatever it was about to do with its instances, it has not done.
+                tracing::error!(panic = text, "a filter job panicked; the worker continues");
+                // The panic may have left the instances in an inconsistent state.
                 worker.forget_instances();
                 Panicked(text)
             });
-            // Whoever is told finds that no filter holds the thread.
+            // Mark the thread idle first, so that the caller never sees it as blocked.
             worker.rest();
-            // The caller may have gone: then nobody wants to know.
+            // The caller may no longer be waiting.
             drop(tell.send(done));
         });
         let queues = &self.threads[0].queues;
@@ -300,7 +299,7 @@ impl Drop for Workers {
         if let Some(watch) = self.watch.take()
             && watch.join().is_err()
         {
-            tracing::error!("the watch of the judging threads had panicked");
+            tracing::error!("the filter watchdog thread panicked");
         }
         let this = std::thread::current().id();
         self.threads[0].queues.closing.store(true, Ordering::Relaxed);
@@ -308,7 +307,7 @@ impl Drop for Workers {
             let all: Vec<Thread> = threads.all.lock().drain(..).collect();
             all.iter().for_each(|_| threads.queues.of(threads.of).put(Next::End));
             for thread in all {
-                // The last reference may lie in the work of one of them.
+                // A job on this very thread may have held the last reference to the pool.
                 if thread.handle.thread().id() != this {
                     thread.end_within(threads.held_after);
                 }
@@ -330,14 +329,14 @@ impl Threads {
         Ok(Thread { seat, handle, end })
     }
 
-    /// How many an extension holds, those that have another in their place included.
+    /// Returns the number of threads that extensions block, including replaced ones.
     fn held(&self) -> usize {
         let long = self.held_after;
         let is_held = |seat: &Seat| seat.is_held(if seat.is_replaced() { long / SOONER } else { long });
         self.all.lock().iter().filter(|thread| is_held(&thread.seat)).count()
     }
 
-    /// Starts others in place of those that are held, and tells who waits for them.
+    /// Replaces blocked threads and notifies the callers that wait for them.
     fn look_after(&self) {
         let mut all = self.all.lock();
         all.retain(|thread| !(thread.seat.is_replaced() && thread.handle.is_finished()));
@@ -354,7 +353,7 @@ impl Threads {
             held += 1;
             if held > MAX_HELD {
                 if is_news {
-                    tracing::error!(held, "no thread is started in place of one that an extension holds");
+                    tracing::error!(held, "too many filter workers are blocked by extensions; not starting a replacement");
                 }
                 continue;
             }
@@ -362,9 +361,9 @@ impl Threads {
                 Ok(thread) => {
                     started.push(thread);
                     seat.replace(after);
-                    tracing::warn!(held, "another judging thread is started in place of one that is held");
+                    tracing::warn!(held, "started a replacement for a blocked filter worker");
                 }
-                Err(error) => tracing::error!(%error, "no thread in place of one that is held"),
+                Err(error) => tracing::error!(%error, "failed to start a replacement for a blocked filter worker"),
             }
         }
         all.append(&mut started);
@@ -372,12 +371,12 @@ impl Threads {
 }
 
 impl Thread {
-    /// Waits for its end, unless an extension holds it.
+    /// Joins the thread, unless an extension blocks it.
     fn end_within(self, held_after: Duration) {
         loop {
-            // By the wall clock: a shutdown must end in time on a busy machine, too.
+            // Use wall-clock time, because shutdown must also finish promptly on a busy machine.
             if self.seat.held_for() >= held_after {
-                tracing::error!("a judging thread is left behind: an extension holds it");
+                tracing::error!("abandoning a filter worker that is blocked by an extension");
                 return;
             }
             if self.end.recv_timeout(held_after / 8) != Err(RecvTimeoutError::Timeout) {
@@ -385,12 +384,12 @@ impl Thread {
             }
         }
         if self.handle.join().is_err() {
-            tracing::error!("a judging thread had panicked");
+            tracing::error!("a filter worker thread panicked");
         }
     }
 }
 
-/// What one thread does. Work whose filters stand otherwise than when it was queued it hands on.
+/// Main loop of a worker thread. Moves a job to another lane if the health of its filters belongs there.
 fn work(own: Lane, queues: &Queues, seat: &Arc<Seat>) {
     let (mut worker, jobs) = (Worker::on(seat), queues.of(own));
     while !seat.is_replaced() {
@@ -413,28 +412,29 @@ fn work(own: Lane, queues: &Queues, seat: &Arc<Seat>) {
         }
         let standing = job.watched.as_ref().map_or(Standing::Works, Watched::standing);
         if standing != own.standing() && !queues.closing.load(Ordering::Relaxed) {
-            // It takes no place there that work of others waits for.
+            // Release the permit, so that the moved job does not block jobs of healthy filters.
             queues.of(Lane::Of(standing)).put(Next::Job(Job { place: None, scan: None, ..job }));
             continue;
         }
         seat.begin(job.watched);
-        // It rests before it tells what has come of it.
+        // The job marks the thread idle before it sends its result.
         (job.work)(&mut worker);
         drop((job.place, job.scan));
         if own.standing() != Standing::Works && jobs.is_empty() {
-            // Filters that work are asked elsewhere from now on. This calls into extensions.
+            // Filters that proved healthy now run in another lane. Dropping their instances calls into
+            // extensions, so the watchdog must see it.
             seat.begin(None);
             worker.forget_instances();
             seat.rest();
         }
     }
-    // As does this.
+    // Dropping the worker also calls into extensions.
     seat.begin(None);
     drop(worker);
     seat.rest();
 }
 
-/// What a panic said.
+/// Extracts the message from a panic payload.
 pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()

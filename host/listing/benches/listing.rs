@@ -1,10 +1,11 @@
-//! What a listing costs, in process: from the request to the names in order and their hash.
+//! Topic listing benchmark: the in-process cost from the request to the sorted names and their hash.
 //!
-//! One namespace of 10^5, 10^6 and 10^7 topics; the last one takes some 3 GiB and a minute. Names have 41 bytes, three
-//! eighths begin with `orders-`, each topic has four properties (of 5, 20, 1000 and 3 values). Questions rotate, so that no answer is in the processor's cache because it was the
-//! last; one row has the same question again and again, as the bars were set.
+//! Uses one namespace with 10^5, 10^6 and 10^7 topics. The largest takes about 3 GiB and a minute. Names have
+//! 41 bytes, three eighths of them start with `orders-`, and each topic has four properties (with 5, 20, 1000
+//! and 3 values). Queries rotate so that the previous result is not in the CPU cache. One row repeats the
+//! same query, which is how the targets were set.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held, after all has been printed.
+//! Run by `make bench`. Exits with 1, after printing all results, if a target is missed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,22 +21,22 @@ use weir_extension::{
 use weir_listing::{Config, Index, ListRequest, Listing, Mode, Query, property_equality};
 use weir_units::ByteSize;
 
-/// weir's own.
+/// The allocator that the weir binary uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Bytes a topic, beside those of its name.
+/// Memory target in bytes per topic, excluding its name.
 const MEMORY_BAR: f64 = 30.0;
 
-/// Properties and prefix, hash included, by the number of topics; in milliseconds.
+/// Returns the latency target in milliseconds for a query with properties and a prefix, including the hash.
 fn time_bar(topics: usize) -> f64 {
     if topics <= 1_000_000 { 0.1 } else { 1.0 }
 }
 
-/// Memory that ten million topics take, with what is made on the way.
+/// Memory needed for ten million topics, including temporary data.
 const TEN_MILLION_TAKE: ByteSize = ByteSize(6 << 30);
 
-/// How often each question's kind is asked.
+/// Number of queries of each kind.
 const TURNS: u64 = 301;
 const ASKERS: u64 = 50;
 
@@ -43,10 +44,10 @@ const NAMESPACE: &str = "tenant/ns";
 const WORDS: [&str; 8] = ["orders", "orders", "orders", "flights", "users", "metrics", "audit", "billing"];
 
 fn namespace() -> NamespaceName {
-    NamespaceName::new(NAMESPACE).expect("it is a name")
+    NamespaceName::new(NAMESPACE).expect("valid namespace name")
 }
 
-/// Numbers that look like chance and are the same each time.
+/// A deterministic pseudo-random hash.
 fn mixed(mut state: u64) -> u64 {
     state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -70,7 +71,7 @@ fn properties(number: u64) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// A kind of question: the properties of the `turn`th, and its pattern.
+/// A kind of query: whether it has properties, which vary by round, and its pattern.
 #[derive(Clone, Copy)]
 struct Question {
     name: &'static str,
@@ -85,7 +86,7 @@ const REGEX: Question =
 const BOTH: Question =
     Question { name: "properties and prefix", with_properties: true, pattern: Some("orders-.*") };
 const ALL: Question =
-    Question { name: "all of them", with_properties: true, pattern: Some("orders-[0-9a-f]*7-.*") };
+    Question { name: "properties and regular expression", with_properties: true, pattern: Some("orders-[0-9a-f]*7-.*") };
 const EVERYTHING: Question = Question { name: "every topic", with_properties: false, pattern: None };
 
 impl Question {
@@ -101,7 +102,7 @@ impl Question {
     }
 }
 
-/// Median, 99th percentile, and names of the last answer.
+/// Median and 99th percentile latency, and the number of names in the last response.
 struct Measured {
     median: Duration,
     p99: Duration,
@@ -113,7 +114,7 @@ fn of(mut times: Vec<Duration>, names: usize) -> Measured {
     Measured { median: times[times.len() / 2], p99: times[times.len() * 99 / 100], names }
 }
 
-/// What a lister does, without the listing around it.
+/// Measures only the set operations that a lister performs.
 fn sets(index: &Index) -> Measured {
     let mut names = 0;
     let mut times = Vec::new();
@@ -148,14 +149,14 @@ fn ask_each(
     for turn in turns {
         let query = question.query(turn);
         let begun = Instant::now();
-        let answer = runtime.block_on(listing.list(query)).expect("it is answered");
+        let answer = runtime.block_on(listing.list(query)).expect("the listing succeeds");
         times.push(begun.elapsed());
         names = answer.topics.len();
     }
     of(times, names)
 }
 
-/// All askers at once, each on its own; answers a second.
+/// Runs all clients concurrently. Also returns the responses per second.
 fn ask_at_once(runtime: &Runtime, listing: &Listing, question: Question, turns: u64) -> (Measured, f64) {
     let begun = Instant::now();
     let askers: Vec<_> = (0..ASKERS)
@@ -167,7 +168,7 @@ fn ask_at_once(runtime: &Runtime, listing: &Listing, question: Question, turns: 
                 for turn in 0..turns {
                     let query = question.query(turn + asker * 7);
                     let begun = Instant::now();
-                    names = listing.list(query).await.expect("it is answered").topics.len();
+                    names = listing.list(query).await.expect("the listing succeeds").topics.len();
                     times.push(begun.elapsed());
                 }
                 (times, names)
@@ -177,7 +178,7 @@ fn ask_at_once(runtime: &Runtime, listing: &Listing, question: Question, turns: 
     let mut times = Vec::new();
     let mut names = 0;
     for asker in askers {
-        let (its, named) = runtime.block_on(asker).expect("no asker panics");
+        let (its, named) = runtime.block_on(asker).expect("client task panicked");
         times.extend(its);
         names = named;
     }
@@ -185,12 +186,12 @@ fn ask_at_once(runtime: &Runtime, listing: &Listing, question: Question, turns: 
     (of(times, names), a_second)
 }
 
-/// A thousand topics come and go each second, until told to stop; gives back how many did.
+/// Creates or deletes a thousand topics per second until stopped. Returns the number of changes.
 fn change(index: &Index, stop: &AtomicBool) -> u64 {
     let begun = Instant::now();
     let mut changes = 0;
     while !stop.load(Ordering::Relaxed) {
-        let topic = TopicName::new(&name((1 << 40) + changes / 2 % 5000)).expect("it is a name");
+        let topic = TopicName::new(&name((1 << 40) + changes / 2 % 5000)).expect("valid topic name");
         if changes.is_multiple_of(2) {
             index.put(&topic, None, properties(changes));
         } else {
@@ -203,7 +204,7 @@ fn change(index: &Index, stop: &AtomicBool) -> u64 {
     changes
 }
 
-/// The sample lister as a component, which asks for topics of the same `env` and `region`.
+/// Creates a listing with the sample component lister, which selects topics with the same `env` and `region`.
 fn component(index: &Arc<Index>, config: &Config, folder: &Path) -> Listing {
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").into());
@@ -212,8 +213,8 @@ fn component(index: &Arc<Index>, config: &Config, folder: &Path) -> Listing {
         std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}: run `make guests`", path.display()));
     let limits = Limits { deadline: Duration::from_secs(10), ..Limits::default() };
     let extensions = Extensions::open(Options::new(folder.to_owned(), limits), vec![property_equality()])
-        .expect("a table of extensions");
-    let class = ClassName::new("demo.TenantLister").expect("it is a class name");
+        .expect("open the extension registry");
+    let class = ClassName::new("demo.TenantLister").expect("valid class name");
     let source = Source::Upload {
         class: class.clone(),
         bytes: bytes.into(),
@@ -223,7 +224,7 @@ fn component(index: &Arc<Index>, config: &Config, folder: &Path) -> Listing {
         force: false,
         from: "a benchmark".into(),
     };
-    extensions.register(source).expect("the component is taken");
+    extensions.register(source).expect("register the component");
     let rules = serde_json::json!({ "rules": [{ "property": "env" }, { "property": "region" }] });
     Listing::new(extensions, Arc::clone(index), Config { class, config: Some(rules), ..config.clone() })
 }
@@ -235,10 +236,10 @@ struct Bars {
 impl Bars {
     fn below(&mut self, what: &str, found: f64, bar: f64) -> String {
         if found <= bar {
-            return format!("bar {bar}: held");
+            return format!("target {bar}: met");
         }
-        self.missed.push(format!("{what}: {found:.3}, bar {bar}"));
-        format!("bar {bar}: NOT HELD")
+        self.missed.push(format!("{what}: {found:.3}, target {bar}"));
+        format!("target {bar}: NOT MET")
     }
 }
 
@@ -246,7 +247,7 @@ fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn measure(topics: usize, bars: &mut Bars) {
     println!("\n{topics} topics");
     let mut numbers: Vec<(String, u64)> = (0..topics as u64).map(|number| (name(number), number)).collect();
@@ -257,19 +258,19 @@ fn measure(topics: usize, bars: &mut Bars) {
     index.load(
         numbers
             .into_iter()
-            .map(|(name, number)| (TopicName::new(&name).expect("it is a name"), None, properties(number))),
+            .map(|(name, number)| (TopicName::new(&name).expect("valid topic name"), None, properties(number))),
     );
-    println!("  {:<38}{:>10.0} ms", "build, in order of names", ms(begun.elapsed()));
+    println!("  {:<38}{:>10.0} ms", "build from sorted names", ms(begun.elapsed()));
     let (bytes, count) = index.memory(&namespace());
     let beside = (bytes - bytes_of_names) as f64 / count as f64;
     let verdict = bars.below(&format!("{topics} topics, memory"), beside, MEMORY_BAR);
-    println!("  {:<38}{beside:>10.1} bytes a topic   {verdict}", "memory beside the names");
+    println!("  {:<38}{beside:>10.1} bytes per topic   {verdict}", "memory excluding names");
 
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("build the runtime");
     let config = Config { max_topics: 100_000_000, memory: ByteSize(8 << 30), ..Config::default() };
     let extensions = Extensions::with_builtins(vec![property_equality()]);
     let listing = Listing::new(extensions, Arc::clone(&index), config.clone());
-    // The allocator takes its time once, after so much was given back.
+    // Warm up: the allocator stalls once after a large deallocation.
     ask(&runtime, &listing, BOTH, 20);
     let row = |name: &str, found: &Measured, verdict: &str| {
         println!(
@@ -279,7 +280,7 @@ fn measure(topics: usize, bars: &mut Bars) {
             found.names
         );
     };
-    row("two sets and what both have, alone", &sets(&index), "");
+    row("intersection of two sets only", &sets(&index), "");
     for question in [PROPERTIES, PREFIX, REGEX, BOTH, ALL] {
         let found = ask(&runtime, &listing, question, TURNS);
         let verdict = match question.name == BOTH.name {
@@ -291,39 +292,39 @@ fn measure(topics: usize, bars: &mut Bars) {
         row(question.name, &found, &verdict);
     }
     let again = ask_again(&runtime, &listing, BOTH);
-    let verdict = bars.below(&format!("{topics} topics, the same again"), ms(again.median), time_bar(topics));
-    row("… the same question again and again", &again, &verdict);
+    let verdict = bars.below(&format!("{topics} topics, repeated query"), ms(again.median), time_bar(topics));
+    row("properties and prefix, repeated", &again, &verdict);
     row(EVERYTHING.name, &ask(&runtime, &listing, EVERYTHING, 5), "");
 
     let turns = 10_000_000 / topics as u64 + 5;
     let (found, a_second) = ask_at_once(&runtime, &listing, BOTH, turns);
-    row(&format!("{ASKERS} askers, {}", BOTH.name), &found, &format!("{a_second:.0} answers a second"));
+    row(&format!("{ASKERS} clients, {}", BOTH.name), &found, &format!("{a_second:.0} responses/s"));
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let changing = scope.spawn(|| change(&index, &stop));
         let begun = Instant::now();
         let found = ask(&runtime, &listing, BOTH, TURNS);
-        row("one asker, topics come and go", &found, "");
+        row("one client, with topic churn", &found, "");
         let (found, a_second) = ask_at_once(&runtime, &listing, BOTH, turns);
         row(
-            &format!("{ASKERS} askers, topics come and go"),
+            &format!("{ASKERS} clients, with topic churn"),
             &found,
-            &format!("{a_second:.0} answers a second"),
+            &format!("{a_second:.0} responses/s"),
         );
         let elapsed = begun.elapsed();
         stop.store(true, Ordering::Relaxed);
-        let changes = changing.join().expect("changes do not panic");
-        println!("  {:<38}{:>10.0} changes a second meanwhile", "", changes as f64 / elapsed.as_secs_f64());
+        let changes = changing.join().expect("churn thread panicked");
+        println!("  {:<38}{:>10.0} concurrent changes/s", "", changes as f64 / elapsed.as_secs_f64());
     });
 
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("create a temporary directory");
     let by_component = component(&index, &config, folder.path());
     ask(&runtime, &by_component, BOTH, 20);
     row("component lister, properties and prefix", &ask(&runtime, &by_component, BOTH, TURNS), "");
     row("component lister, two properties", &ask(&runtime, &by_component, PROPERTIES, TURNS), "");
 }
 
-/// Memory that the system can give.
+/// Returns the available system memory.
 fn available() -> ByteSize {
     let said = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = said.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
@@ -331,26 +332,26 @@ fn available() -> ByteSize {
     ByteSize(kib.unwrap_or_default() << 10)
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
     if std::env::var_os(CHILD).is_some() {
         return child_main();
     }
     let mut bars = Bars { missed: Vec::new() };
-    println!("listings in process, names and hash included: medians, 99th percentiles");
+    println!("in-process listings, including names and hash: median and 99th percentile");
     measure(100_000, &mut bars);
     measure(1_000_000, &mut bars);
     if available() >= TEN_MILLION_TAKE {
         measure(10_000_000, &mut bars);
     } else {
         println!(
-            "\nSKIPPED, TEN MILLION TOPICS WERE NOT MEASURED: {} are free, they take {TEN_MILLION_TAKE}",
+            "\nSKIPPED, TEN MILLION TOPICS WERE NOT MEASURED: {} available, {TEN_MILLION_TAKE} needed",
             available()
         );
     }
     if bars.missed.is_empty() {
         return ExitCode::SUCCESS;
     }
-    println!("\nbars that were not held:\n  {}", bars.missed.join("\n  "));
+    println!("\nmissed targets:\n  {}", bars.missed.join("\n  "));
     ExitCode::FAILURE
 }

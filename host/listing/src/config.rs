@@ -1,4 +1,4 @@
-//! What may be chosen of this room, `[listing]` in the configuration file, and the limits that may not.
+//! Listing configuration (`[listing]` in the configuration file) and fixed limits.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -10,79 +10,80 @@ use weir_units::{ByteSize, duration};
 
 use crate::listing::Rule;
 
-/// The most names of its own that a lister may return in one answer.
+/// Maximum number of custom names, which need not be in the index, that a lister may return in one result.
 ///
-/// Topics of the index are ranks and cost a bit each; a name costs its length and a node, so an answer of
-/// this many holds some 20 MB.
+/// Indexed topics are returned as ranks and cost one bit each. A custom name costs its length plus a tree
+/// node, so a result of this size takes about 20 MB.
 pub const MAX_OWN_NAMES: usize = 100_000;
 
-/// The longest name of its own that a lister may return, in bytes: that of a topic's name.
+/// Maximum length of a custom name, in bytes. Equal to the limit for topic names.
 pub const MAX_OWN_NAME_BYTES: usize = weir_extension::names::MAX_NAME_BYTES;
 
-/// The most names that a lister reads from a set in one call.
+/// Maximum number of names that a lister reads from a set in one call.
 pub const MAX_PAGE: usize = 10_000;
 
-/// How long a pattern is matched with a namespace's topics, unless configured otherwise.
+/// Default time limit for matching a pattern against a namespace's topics.
 pub(crate) const PATTERN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// `[listing]`: who answers, and how much may be asked.
+/// `[listing]`: the lister, and the limits of listing requests.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct Config {
-    /// The class name of the lister that answers. Default: "weir.PropertyEquality".
+    /// Class name of the lister. Default: "weir.PropertyEquality".
     pub class: ClassName,
-    /// Its configuration here; without one, that of its class. Default: none.
+    /// Configuration of the lister. If unset, the configuration of its class applies. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<Value>,
-    /// Whether patterns are applied here; if not, answers are unfiltered and clients filter. Default: true.
-    /// Pulsar: `enableBrokerSideSubscriptionPatternEvaluation`.
+    /// Whether the broker evaluates patterns. If not, responses are unfiltered and clients apply the pattern.
+    /// Default: true. Pulsar: `enableBrokerSideSubscriptionPatternEvaluation`.
     pub evaluate_patterns: bool,
-    /// The longest pattern that is applied here, in UTF-16 units, as sent; longer ones are left to the
-    /// client. Default: 1000. Pulsar: `subscriptionPatternMaxLength`.
+    /// Maximum length of a pattern that the broker evaluates, in UTF-16 units as sent. Longer patterns are
+    /// left to the client. Default: 1000. Pulsar: `subscriptionPatternMaxLength`.
     pub pattern_max_length: usize,
-    /// How long one pattern may be matched with a namespace's topics; the answer to one that takes longer is
-    /// left to the client. A pattern of a lister breaks its answer then. Default: "500ms".
+    /// Time limit for matching one pattern against a namespace's topics. A client's pattern that exceeds it
+    /// is left to the client. A lister's pattern that exceeds it fails the listing. Default: "500ms".
     #[serde(with = "duration")]
     pub pattern_timeout: Duration,
-    /// How many calls to listers run at once, each on a thread and an instance of its own. Default: 4.
+    /// Number of concurrent lister calls, each with its own thread and instance. Default: 4.
     pub concurrent_calls: NonZeroUsize,
-    /// How long such a call may take. What takes longer has broken, and another one takes its place; a component
-    /// is cut off at its own deadline. Default: "10s".
+    /// Time limit of a lister call. A call that exceeds it fails and releases its slot to another call. A
+    /// component is stopped at its own deadline. Default: "10s".
     #[serde(with = "duration")]
     pub call_timeout: Duration,
-    /// How many different questions to listers may be under way or wait; one more is refused. Default: 1000.
+    /// Maximum number of distinct lister requests that are running or queued. Further ones are rejected.
+    /// Default: 1000.
     pub max_in_flight: NonZeroUsize,
-    /// The most topics that one answer may name, partitions counted one by one. Default: 1000000.
+    /// Maximum number of topics in one response, counting each partition. Default: 1000000.
     pub max_topics: usize,
-    /// How much memory all answers may take together until they are sent; further ones wait. Default: "100MiB".
+    /// Memory budget for all responses until they are sent. Further responses wait. Default: "100MiB".
     /// Pulsar: `maxTopicListInFlightHeapMemSizeMB`.
     pub memory: ByteSize,
-    /// How long an answer may wait for memory. Default: "25s".
+    /// How long a response may wait for memory. Default: "25s".
     #[serde(with = "duration")]
     pub memory_timeout: Duration,
-    /// How many answers may wait for memory; one more is refused. Default: 10000.
+    /// Maximum number of responses that wait for memory. Further ones are rejected. Default: 10000.
     pub memory_queue: usize,
-    /// Whether clients are offered to be told of topics that come and go (PIP-145). Default: true.
-    /// Pulsar: `enableBrokerTopicListWatcher`.
+    /// Whether clients may watch topic lists for added and removed topics (PIP-145). Default: true. Pulsar:
+    /// `enableBrokerTopicListWatcher`.
     pub watchers: bool,
-    /// How often a list that is watched is made anew though no topic has changed: its lister may ask a database.
-    /// Default: "1m".
+    /// Interval at which a watched list is recomputed even if no topic has changed, because the lister may
+    /// query a database. Default: "1m".
     #[serde(with = "duration")]
     pub watch_renewal: Duration,
-    /// How much memory all lists that are watched may take together, each different one once; half of it is for the
-    /// lists that follow them. A further one is refused, and its client asks now and then. Default: "256MiB".
+    /// Memory budget for all watched lists, counting each distinct list once. Half is reserved for their
+    /// updated versions. Further watches are rejected, and their clients poll instead. Default: "256MiB".
     pub watch_memory: ByteSize,
-    /// The most properties that a client may send with a listing. Default: 64.
+    /// Maximum number of properties in a listing request. Default: 64.
     pub max_properties: usize,
-    /// The longest key or value of such a property, in bytes. Default: 4096.
+    /// Maximum length of a request property's key or value, in bytes. Default: 4096.
     pub max_property_length: usize,
-    /// Properties for clients that send none. Default: [].
+    /// Rules that supply properties for clients that send none. Default: [].
     pub rules: Vec<Rule>,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        let some = |n| NonZeroUsize::new(n).expect("the defaults are not zero");
+        let some = |n| NonZeroUsize::new(n).expect("the defaults are non-zero");
         Self {
             class: crate::property_equality::class(),
             config: None,

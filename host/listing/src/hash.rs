@@ -1,12 +1,12 @@
-//! The hash of a list of topics, and the order in which it takes them.
+//! Topic list hash, and the sort order that it requires.
 
 use std::cmp::Ordering;
 
-/// Hashes a list of topics as Pulsar does: CRC32C over the names, sorted by UTF-16 code units and joined
-/// with `,`, as eight hex digits, low byte first. Order does not matter, a name that is there twice counts
-/// twice, and no names hash to `00000000`.
+/// Hashes a topic list as Pulsar does: CRC32C over the names, sorted by UTF-16 code units and joined by `,`,
+/// as eight hex digits, low byte first. The input order does not matter, duplicates count, and an empty list
+/// hashes to `00000000`.
 ///
-/// Source: Pulsar `TopicList.calculateHash`; the vectors of its `TopicListTest` are tests here.
+/// Source: Pulsar `TopicList.calculateHash`. The tests include the vectors of its `TopicListTest`.
 pub fn topic_list_hash<S: AsRef<str>>(names: &[S]) -> String {
     let mut sorted: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
     sorted.sort_unstable_by(|a, b| utf16_order(a, b));
@@ -14,19 +14,20 @@ pub fn topic_list_hash<S: AsRef<str>>(names: &[S]) -> String {
     hash_of_pieces([(crc32c::crc32c(joined.as_bytes()), joined.len())])
 }
 
-/// The same, of names that are in [`utf16_order`] and joined already, in several pieces: the CRC32C and the length of each.
-/// A CRC in one go takes some 16 bytes a nanosecond; name by name it would be four times the time.
+/// Computes the topic list hash from the CRC32C and length of each chunk of the joined names, which must be
+/// in [`utf16_order`]. A bulk CRC processes about 16 bytes per nanosecond, four times as fast as hashing name
+/// by name.
 pub(crate) fn hash_of_pieces(pieces: impl IntoIterator<Item = (u32, usize)>) -> String {
-    // To combine two takes some 20 µs, as long as several hundred names.
+    // Combining two CRCs takes about 20 µs, as long as hashing several hundred names.
     let both = |(before, _), (crc, len)| (crc32c::crc32c_combine(before, crc, len), len);
     let (crc, _) = pieces.into_iter().reduce(both).unwrap_or_default();
     format!("{:08x}", crc.swap_bytes())
 }
 
-/// The order of Java's strings: by UTF-16 code unit.
+/// Compares strings as Java does, by UTF-16 code unit.
 ///
-/// It differs from the order of bytes in one thing: characters from U+10000 on are surrogates (D800 to
-/// DFFF) there, and so come before U+E000 to U+FFFF, whose UTF-8 begins with EE or EF.
+/// This differs from byte order in one case. Characters from U+10000 are surrogates (D800 to DFFF) in UTF-16,
+/// so they sort before U+E000 to U+FFFF, whose UTF-8 starts with EE or EF.
 pub(crate) fn utf16_order(a: &str, b: &str) -> Ordering {
     let differing = a.bytes().zip(b.bytes()).find(|(a, b)| a != b);
     match differing {
@@ -51,7 +52,7 @@ mod tests {
     const PUBLIC: &str = "persistent://public/default/";
 
     #[test]
-    fn pulsar_s_own_vectors() {
+    fn pulsar_test_vectors() {
         check("", &[], "00000000");
         check(TEST, &["1"], "0d0602ed");
         check(TEST, &["1", "2", "3"], "90d4a04a");
@@ -59,13 +60,13 @@ mod tests {
     }
 
     #[test]
-    fn a_few_names() {
+    fn hashes_of_short_lists() {
         check(PUBLIC, &["orders"], "3b616a66");
         check(PUBLIC, &["orders-us", "orders", "orders-eu"], "5958c183");
     }
 
     #[test]
-    fn partitions_sort_as_text_and_domains_as_words() {
+    fn partitions_and_domains_sort_lexicographically() {
         let names = ["p-partition-0", "p-partition-1", "p-partition-10", "p-partition-2"];
         let mut names: Vec<String> = names.iter().map(|name| format!("{PUBLIC}{name}")).collect();
         names.push("non-persistent://public/default/n".to_owned());
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn utf16_order_is_the_order_of_the_units() {
+    fn utf16_order_matches_code_unit_order() {
         let texts = ["", "a", "ab", "b", "é", "\u{D7FF}", "\u{E000}", "\u{FFFF}", "\u{10000}", "a\u{10FFFF}"];
         for a in texts {
             for b in texts {

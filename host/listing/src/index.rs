@@ -1,4 +1,4 @@
-//! The topics there are, with their properties.
+//! In-memory index of topics and their properties.
 
 mod arena;
 mod bits;
@@ -23,43 +23,43 @@ use segment::{Growing, Topic};
 pub(crate) use segment::is_astral;
 pub(crate) use snapshot::{Part, Snapshot};
 
-/// All topics, by namespace. Base topics are the unit: partitions are a number of theirs.
+/// Index of all topics, by namespace. It stores base topics, each with its partition count.
 ///
-/// A namespace is one large sorted segment and a few small ones of what changed since. A change costs the
-/// logarithm of the changes since the last reader; the first reader after some changes makes a segment of
-/// them, at some microseconds each, and all others share it and wait for nobody. What has changed is
-/// merged into the large segment by a thread of its own, when that is some ten thousand topics or a
-/// sixty-fourth of all: some 0.3 µs a topic, during which changes and readers go on.
+/// A namespace consists of one large sorted segment and a few small segments of recent changes. A change
+/// costs O(log n) in the number of changes since the last read. The first reader after some changes builds a
+/// segment from them, at a few microseconds each, and all other readers share it without blocking. A
+/// background thread merges the changes into the large segment once they reach about ten thousand topics or
+/// 1/64 of the total. Merging costs about 0.3 µs per topic and blocks neither writers nor readers.
 ///
-/// Memory grows with topics and properties (see the segment: some 20 bytes a topic beside its name, with four
-/// properties of few values), and is nearly doubled while a namespace is merged. At a hundred times ten
-/// million topics, merging in parts is the first thing to build: until then it is done in one piece.
+/// Memory grows with topics and properties: about 20 bytes per topic plus its name, with four low-cardinality
+/// properties (see the segment). It nearly doubles while a namespace is merged. A namespace is merged in one
+/// pass, so a billion topics would need incremental merging.
 ///
-/// A namespace once seen keeps an empty entry after its last topic has gone.
+/// A namespace keeps an empty entry after its last topic is removed.
 #[derive(Default)]
 pub struct Index {
-    /// Lock order: this one, then one namespace's `changes`.
+    /// Lock order: this lock, then one namespace's `changes`.
     namespaces: RwLock<HashMap<NamespaceName, Arc<Namespace>>>,
 }
 
-/// How many changes wait for a reader, before the writer does what the reader would.
+/// Number of pending changes at which the writer builds the segment instead of waiting for a reader.
 const MAX_CHANGES: usize = 4096;
 
 #[derive(Default)]
 struct Namespace {
-    /// Grows with every change, under the lock of `changes`.
+    /// Incremented by every change, under the `changes` lock.
     version: AtomicU64,
-    /// Says the same to those who wait for it.
+    /// Publishes the version to watchers.
     changed: watch::Sender<u64>,
-    /// What is not in the snapshot yet; `None` is a topic that is gone.
+    /// Changes that are not yet in the snapshot. `None` is a removed topic.
     changes: Mutex<BTreeMap<TopicName, Option<Topic>>>,
-    /// Stored under the lock of `changes`.
+    /// Written under the `changes` lock.
     snapshot: ArcSwap<Snapshot>,
 }
 
 impl Index {
-    /// Adds a base topic, or replaces its partitions and properties. `partitions` is `None` for a topic
-    /// that is not partitioned. A snapshot taken after this returns shows it.
+    /// Adds a base topic, or replaces its partition count and properties. `partitions` is `None` for a
+    /// non-partitioned topic. Any snapshot taken after this returns includes the change.
     pub fn put(&self, topic: &TopicName, partitions: Option<u32>, properties: impl Into<Properties>) {
         let namespace = self.namespace_or_new(&topic.namespace());
         let new = Topic { partitions, properties: properties.into() };
@@ -74,7 +74,7 @@ impl Index {
         }
     }
 
-    /// Takes a base topic out; gives back whether it was there.
+    /// Removes a base topic and returns whether it existed.
     pub fn remove(&self, topic: &TopicName) -> bool {
         let Some(namespace) = self.namespace(&topic.namespace()) else { return false };
         let mut changes = namespace.changes.lock();
@@ -89,11 +89,11 @@ impl Index {
         was_there
     }
 
-    /// Fills an empty index, at the start: a tenth of what as many [`put`](Self::put)s would take, for topics that come
-    /// in the order of their names. Those that come too late for it are put.
+    /// Bulk-loads an empty index at startup. For topics sorted by name this takes a tenth of the time of
+    /// individual [`put`](Self::put) calls. Topics that are out of order fall back to `put`.
     pub fn load<P: Into<Properties>>(&self, topics: impl IntoIterator<Item = (TopicName, Option<u32>, P)>) {
         let mut all: HashMap<NamespaceName, Growing> = HashMap::new();
-        // Neighbours mostly lie in one.
+        // Consecutive topics are usually in the same namespace.
         let mut now: Option<(NamespaceName, Growing)> = None;
         let mut late = Vec::new();
         for (name, partitions, properties) in topics {
@@ -128,14 +128,16 @@ impl Index {
         }
     }
 
-    /// One snapshot of a namespace's topics, in one mode.
+    /// Returns a snapshot of a namespace's topics in one mode.
     ///
-    /// After changes it is made here, which takes some microseconds for each: not for async threads.
+    /// Builds the snapshot if there are pending changes, at a few microseconds each, so do not call this on
+    /// an async thread.
     pub fn snapshot(&self, namespace: &NamespaceName, mode: Mode) -> Arc<dyn Topics> {
         Arc::new(self.view(namespace, mode))
     }
 
-    /// Every base topic, namespace by namespace; each namespace as it is when its turn comes.
+    /// Returns every base topic, one namespace at a time. Each namespace's snapshot is taken when the
+    /// iterator reaches it.
     pub fn topics(&self) -> impl Iterator<Item = TopicName> + use<> {
         let namespaces: Vec<Arc<Namespace>> = self.namespaces.read().values().cloned().collect();
         namespaces.into_iter().flat_map(|namespace| {
@@ -143,11 +145,11 @@ impl Index {
             let all = view.all();
             let pages = (0..).step_by(MAX_PAGE).map(move |start| view.names(&all, start, MAX_PAGE));
             let names = pages.take_while(|page| !page.is_empty()).flatten();
-            names.map(|name| TopicName::new(&name).expect("it was one before"))
+            names.map(|name| TopicName::new(&name).expect("indexed names are valid"))
         })
     }
 
-    /// What a namespace's topics take in memory, in bytes, about, and how many topics there are.
+    /// Returns the approximate memory use of a namespace in bytes, and its number of topics.
     pub fn memory(&self, namespace: &NamespaceName) -> (usize, u64) {
         let snapshot = self.namespace(namespace).map(|namespace| namespace.snapshot()).unwrap_or_default();
         (snapshot.memory(), snapshot.len())
@@ -158,19 +160,19 @@ impl Index {
         View::new(snapshot.unwrap_or_default(), mode)
     }
 
-    /// As [`view`](Self::view), if it is there already.
+    /// Like [`view`](Self::view), but returns `None` if the snapshot would have to be built first.
     pub(crate) fn ready_view(&self, namespace: &NamespaceName, mode: Mode) -> Option<View> {
         let Some(namespace) = self.namespace(namespace) else { return Some(View::new(Arc::default(), mode)) };
         let known = namespace.snapshot.load_full();
         (known.version == namespace.version.load(Ordering::Acquire)).then(|| View::new(known, mode))
     }
 
-    /// A number that grows with every change of a namespace; 0 if it was never seen.
+    /// Returns a counter that increases with every change to a namespace, or 0 for an unknown namespace.
     pub(crate) fn version(&self, namespace: &NamespaceName) -> u64 {
         self.namespace(namespace).map_or(0, |namespace| namespace.version.load(Ordering::Acquire))
     }
 
-    /// Tells of each change of a namespace, which need not have been seen yet.
+    /// Subscribes to the changes of a namespace, which need not exist yet.
     pub fn changes(&self, namespace: &NamespaceName) -> watch::Receiver<u64> {
         self.namespace_or_new(namespace).changed.subscribe()
     }
@@ -186,7 +188,7 @@ impl Index {
 }
 
 impl Namespace {
-    /// After a change, under the lock.
+    /// Records a change. The caller holds the `changes` lock.
     fn changed(self: &Arc<Self>, changes: &mut BTreeMap<TopicName, Option<Topic>>) {
         let version = self.version.fetch_add(1, Ordering::Release) + 1;
         if changes.len() >= MAX_CHANGES {
@@ -204,7 +206,7 @@ impl Namespace {
         self.snapshot.load_full()
     }
 
-    /// Makes the changes part of the snapshot. The lock of `changes` is held.
+    /// Applies the pending changes to the snapshot. The caller holds the `changes` lock.
     fn take_in(self: &Arc<Self>, changes: &mut BTreeMap<TopicName, Option<Topic>>) {
         let version = self.version.load(Ordering::Acquire);
         let known = self.snapshot.load();
@@ -218,8 +220,8 @@ impl Namespace {
         self.snapshot.store(Arc::new(fresh));
     }
 
-    /// Has a snapshot merged on a thread of its own, and gives it back, marked. One that cannot be started
-    /// is tried again after the next changes. The lock of `changes` is held.
+    /// Starts a background merge and returns the snapshot marked as merging. If the thread cannot be started,
+    /// the merge is retried after the next changes. The caller holds the `changes` lock.
     fn merge_behind(self: &Arc<Self>, fresh: Snapshot) -> Snapshot {
         let (this, marked) = (Arc::clone(self), fresh.begin_merging());
         let merge = move || {
@@ -232,7 +234,7 @@ impl Namespace {
         match std::thread::Builder::new().name("weir-topics".to_owned()).spawn(merge) {
             Ok(_ends_by_itself) => fresh.begin_merging(),
             Err(error) => {
-                tracing::warn!(%error, "topics are not merged for want of a thread; listings grow slower");
+                tracing::warn!(%error, "failed to start the topic index merge thread; listings will become slower");
                 fresh
             }
         }

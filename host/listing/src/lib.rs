@@ -1,11 +1,17 @@
-//! Which topics a client may see: the index of topics, patterns, the built-in lister, the hash.
+//! Topic listing: the topic index, patterns, the built-in lister and the topic list hash.
 //!
-//! A listing is: coalesce equal requests in flight → the lister in force → drop system topics, foreign
-//! and malformed names → per request: pattern → hash → unchanged? What the built-in lister does is quicker done than
-//! handed to another thread, unless there is much of it: then no lister is called, and nothing coalesced.
+//! A listing has these steps:
 //!
-//! Reading order: what there is ([`Index`]), what is asked and answered ([`Listing`]), then the rules
-//! that an answer follows, a module each. Nothing here knows a socket, a frame or the disk.
+//! 1. Coalesce equal requests that are in flight.
+//! 2. Call the active lister.
+//! 3. Drop system topics, names from other namespaces and malformed names.
+//! 4. For each request, apply its pattern, compute the hash and compare it with the client's.
+//!
+//! The built-in lister's work is usually cheaper than a handoff to another thread. Unless the result is
+//! large, it is therefore done directly, without a lister call or coalescing.
+//!
+//! Start reading with [`Index`], which holds the topics, and [`Listing`], which serves requests. The other
+//! modules each implement one rule for responses. This crate does no network or disk I/O.
 
 mod config;
 mod hash;

@@ -1,4 +1,4 @@
-//! One listing, from the request to the hash.
+//! Listing requests, from the query to the names and their hash.
 
 mod clients;
 mod error;
@@ -31,15 +31,15 @@ pub use clients::{Client, Rule};
 pub use error::ListError;
 pub use watching::{ChangeSignal, ListChange, ListUpdate, Watch, WatchRequest};
 
-/// Up to this many names are gone through on the caller's thread, in some 50 µs; more are handed to a blocking
-/// one. A name that a pattern's engine has to look at counts as several.
+/// Up to this many names are processed on the caller's thread, in about 50 µs. Larger lists go to a blocking
+/// thread. A name that needs the regex engine counts as several.
 const MAX_INLINE_NAMES: usize = 5000;
 
-/// What a client asks.
+/// A client's listing request.
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// What the lister is asked; of equal ones in flight it is asked once. The built-in one is asked only when there is
-    /// much to go through.
+    /// The request for the lister. Equal requests in flight share one call. The built-in lister is called
+    /// only for large results.
     pub request: ListRequest,
     /// A regular expression that the names must match, in Java's dialect, as the client sent it.
     pub pattern: Option<String>,
@@ -47,28 +47,29 @@ pub struct Query {
     pub hash: Option<String>,
 }
 
-/// What a client is told. Field for field `CommandGetTopicsOfNamespaceResponse`.
+/// The response to a listing. Its fields correspond to those of `CommandGetTopicsOfNamespaceResponse`.
 ///
-/// | situation | `topics` | `filtered` | `changed` |
+/// | Situation | `topics` | `filtered` | `changed` |
 /// | --- | --- | --- | --- |
 /// | no pattern | all | no | yes |
 /// | a pattern that can be applied exactly | matches | yes | yes |
-/// | one topic, named by a client ([`Listing::list_for`]) | its partitions, or itself | yes | yes |
-/// | too long a pattern, patterns switched off, no exact meaning here, or it takes too long | all | no | yes |
-/// | the client's hash is the computed one | none | as above | no |
+/// | one topic requested by name ([`Listing::list_for`]) | its partitions, or itself | yes | yes |
+/// | the pattern is too long, too slow or not exactly translatable, or patterns are disabled | all | no | yes |
+/// | the client's hash equals the computed one | none | as above | no |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Full names, partitions one by one, sorted by UTF-16 units, each once. Empty when not `changed`.
+    /// Distinct full names, one per partition, sorted by UTF-16 units. Empty unless `changed` is set.
     pub topics: Names,
-    /// The pattern has been applied, exactly.
+    /// Whether the pattern was applied exactly.
     pub filtered: bool,
-    /// The hash of the list, before `changed` was decided.
+    /// The hash of the full list, even if `changed` is false.
     pub hash: String,
-    /// The client's hash is not this one.
+    /// Whether the hash differs from the client's.
     pub changed: bool,
 }
 
-/// A listing whose lister has answered. It takes none of `listing.memory` until [`answer`](Self::answer) is called.
+/// A listing whose lister call has completed. It uses none of `listing.memory` until [`finish`](Self::finish)
+/// is called.
 pub struct PreparedListing {
     inner: Arc<Inner>,
     listed: Arc<Listed>,
@@ -80,17 +81,17 @@ impl PreparedListing {
     /// Applies the pattern, waits for memory, and copies the names.
     ///
     /// # Errors
-    /// When the list is too large, or no memory becomes free in time.
+    /// If the list is too large, or no memory becomes free in time.
     pub async fn answer(self) -> Result<Answer, ListError> {
         self.inner.answer(self.listed, self.pattern, self.hash, &self.inner.room).await
     }
 }
 
-/// Answers listings with the lister that the configuration names. Cheap to clone.
+/// Serves topic listings with the configured lister. Cheap to clone.
 ///
-/// Memory grows with the listings in flight: each holds a set of topics (some bytes for each) and its lister's
-/// own names until the last one who asked for it has made his own answer of it, of which all together take no
-/// more than `memory`.
+/// Memory use grows with the listings in flight. Each holds a topic set (a few bytes per topic) and the
+/// lister's custom names until its last caller has built a response. All responses together are limited to
+/// `listing.memory`.
 #[derive(Clone)]
 pub struct Listing {
     inner: Arc<Inner>,
@@ -102,31 +103,32 @@ struct Inner {
     room: Room,
     clients: Clients,
     watches: Watches,
-    /// For the lists that are watched, which are held as long as somebody watches them.
+    /// Memory budget for watched lists, which are held as long as they have a watcher.
     watch_room: Room,
-    /// The same, for the first list of a watch.
+    /// The same budget, with the lower limit that applies to the first list of a watch.
     first_watch_room: Room,
-    /// Grows when the lister in force, or its configuration, may be another one.
+    /// Incremented when the active lister or its configuration may have changed.
     lister_changes: Arc<watch::Sender<u64>>,
     buffers: Arc<Pool>,
     config: Config,
     in_flight: Mutex<HashMap<Arc<Flight>, watch::Receiver<Option<Asked>>>>,
 }
 
-/// What makes two askings one: nothing that could tell their answers apart differs.
+/// Key for coalescing lister calls. It contains everything that can affect the result.
 #[derive(PartialEq, Eq, Hash)]
 struct Flight {
     request: ListRequest,
     /// The lister's version and configuration.
     lister: u64,
-    /// The namespace's: who has just created a topic must not be told of the time before.
+    /// The namespace's version. A client that has just created a topic must not join an older call.
     version: u64,
 }
 
 type Asked = Result<Arc<Listed>, ListError>;
 
 impl Listing {
-    /// `config.class` answers, with `config.config` or the configuration registered for the class.
+    /// Creates a listing service for the lister `config.class`, with `config.config` or the configuration
+    /// registered for that class.
     pub fn new(extensions: Arc<Extensions>, index: Arc<Index>, config: Config) -> Self {
         let lister_changes = Arc::new(watch::Sender::new(0));
         let changed = Arc::clone(&lister_changes);
@@ -148,34 +150,35 @@ impl Listing {
         Self { inner: Arc::new(inner) }
     }
 
-    /// The topics there are.
+    /// Returns the topic index.
     pub fn index(&self) -> &Arc<Index> {
         &self.inner.index
     }
 
-    /// Whether the lister can be called now. An atomic load as long as no registration has changed.
+    /// Checks that the lister can be called. Costs an atomic load while the registry is unchanged.
     ///
     /// # Errors
-    /// When it cannot, with the reason.
+    /// The reason that it cannot be called.
     pub async fn ready(&self) -> Result<(), ListError> {
         let in_force = self.inner.lister.current().await?;
         self.inner.lister.check(&in_force.lister)
     }
 
-    /// Answers one request. The asking of the lister is a task of its own, so that a caller that goes
-    /// away strands nobody who joined it.
+    /// Serves one request. The lister call runs in its own task, so a cancelled caller does not affect others
+    /// that share the call.
     ///
     /// # Errors
-    /// See [`ListError`]. Failures are not kept: the next call asks anew.
+    /// See [`ListError`]. Failures are not cached.
     ///
     /// # Panics
-    /// Outside of a tokio runtime.
+    /// Outside a Tokio runtime.
     pub async fn list(&self, query: Query) -> Result<Answer, ListError> {
         self.inner.check(&query.request)?;
         self.prepare(query, None).await?.answer().await
     }
 
-    /// `named` is the topic that the query asks for by name; the lister is not called for it.
+    /// Runs the lister stage. If the query requests one topic by name, `named` is that name and the lister is
+    /// not called.
     async fn prepare(&self, query: Query, named: Option<String>) -> Result<PreparedListing, ListError> {
         let Query { request, pattern, hash } = query;
         let (listed, pattern) = match named {
@@ -188,14 +191,13 @@ impl Listing {
         Ok(PreparedListing { inner: Arc::clone(&self.inner), listed, pattern, hash })
     }
 
-    /// All topics of a namespace, those of the broker's own among them, whatever the lister in force would show, or if
-    /// there is none: for who looks after them.
+    /// Lists all topics of a namespace for administration, including system topics. Does not use the lister.
     ///
     /// # Errors
-    /// When there are too many, or it takes too long until there is room for their names.
+    /// If there are too many topics, or no memory becomes free in time.
     ///
     /// # Panics
-    /// Outside of a tokio runtime.
+    /// Outside a Tokio runtime.
     pub async fn all(&self, namespace: NamespaceName, mode: Mode) -> Result<Answer, ListError> {
         let index = Arc::clone(self.index());
         let find = move || Arc::new(Listed::all(Arc::new(index.view(&namespace, mode))));
@@ -203,30 +205,30 @@ impl Listing {
         self.inner.answer(listed, None, None, &self.inner.room).await
     }
 
-    /// Watches a list: gives what it is now, and tells of what changes. Equal watches share their askings, and
-    /// may see changes that lie close together as one.
+    /// Watches a topic list: returns its current content and reports later changes. Equal watches share their
+    /// lister calls. Changes in quick succession may be reported as one.
     ///
     /// # Errors
-    /// As [`list`](Self::list); and when the pattern cannot be applied here, exactly.
+    /// As for [`list`](Self::list), and if the broker cannot apply the pattern exactly.
     ///
     /// # Panics
-    /// Outside of a tokio runtime.
+    /// Outside a Tokio runtime.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watch, ListError> {
         self.inner.watch(request).await
     }
 
-    /// As [`list`](Self::list), for a client: one that sends no properties is given those of a rule, and what
-    /// it sends is remembered for its watches. That is done when this returns, so before the client's next request,
-    /// or its end.
+    /// Like [`list`](Self::list), for a specific client. If it sends no properties, those of a matching rule
+    /// apply. Its properties are recorded for its watches before this function returns, and thus before its
+    /// next request or disconnection.
     ///
-    /// Who names one topic, quoted and without properties, gets its partitions, whoever the lister would show it to:
-    /// that is how Java clients find those of a topic that a listing has given them.
+    /// A request for one quoted topic name without properties returns that topic's partitions and bypasses
+    /// the lister. Java clients use such requests to find the partitions of a topic that a listing returned.
     ///
     /// # Errors
-    /// As `list`.
+    /// As for `list`.
     ///
     /// # Panics
-    /// Outside of a tokio runtime, when it is awaited.
+    /// If awaited outside a Tokio runtime.
     pub fn list_for(
         &self,
         client: &Client,
@@ -236,13 +238,14 @@ impl Listing {
         async move { prepared.await?.answer().await }
     }
 
-    /// The first half of [`list_for`](Self::list_for), for callers that decide when the answer may take memory.
+    /// Runs the first stage of [`list_for`](Self::list_for), for callers that control when the response may
+    /// allocate memory.
     ///
     /// # Errors
-    /// As `list_for`.
+    /// As for `list_for`.
     ///
     /// # Panics
-    /// Outside of a tokio runtime, when it is awaited.
+    /// If awaited outside a Tokio runtime.
     pub fn prepare_for(
         &self,
         client: &Client,
@@ -250,7 +253,7 @@ impl Listing {
     ) -> impl Future<Output = Result<PreparedListing, ListError>> + Send + use<> {
         let config = &self.inner.config;
         let named = clients::named_topic(&query);
-        // What is refused is not remembered.
+        // A rejected request is not recorded.
         let query = self.inner.check(&query.request).map(|()| match &named {
             Some(name) => {
                 self.inner.clients.asks_by_name(client, name);
@@ -262,26 +265,27 @@ impl Listing {
         async move { this.prepare(query?, named).await }
     }
 
-    /// Notes that a client asks where a topic is; what it has sent may be a pattern that it is going to watch.
+    /// Records a client's topic lookup, because the name that it sent may be a pattern that it is about to
+    /// watch.
     pub fn looked_up(&self, client: &Client, topic: &TopicName, as_sent: &str) {
         self.inner.clients.looks_up(client, topic, as_sent);
     }
 
-    /// As [`watch`](Self::watch), for a client: with the properties that it has sent with its listing of the
-    /// same namespace and pattern, or those of a rule.
+    /// Like [`watch`](Self::watch), for a specific client. Uses the properties from its listing of the same
+    /// namespace and pattern, or those of a rule.
     ///
     /// # Errors
-    /// As `watch`; and when it cannot be told which properties those are.
+    /// As for `watch`, and if the client's properties cannot be determined.
     ///
     /// # Panics
-    /// Outside of a tokio runtime.
+    /// Outside a Tokio runtime.
     pub async fn watch_for(
         &self,
         client: &Client,
         namespace: NamespaceName,
         pattern: String,
     ) -> Result<Watch, ListError> {
-        // Listing it would not help.
+        // Check the pattern first, so that the client is not asked to list a pattern that it cannot watch.
         self.inner.watched_pattern(&pattern)?;
         let rules = &self.inner.config.rules;
         let request = self.inner.clients.watches(rules, client, namespace, pattern)?;
@@ -293,36 +297,36 @@ impl Listing {
         ChangeSignal::new(self.inner.index.changes(namespace), self.inner.lister_changes.subscribe())
     }
 
-    /// Whether an answer is waiting for `listing.memory`.
+    /// Returns whether a response is waiting for `listing.memory`.
     pub fn is_short_of_memory(&self) -> bool {
         self.inner.room.has_waiters()
     }
 
-    /// Room for so many bytes in the memory that all answers share, for a copy of a list that is watched; dropped, it
-    /// is given back.
+    /// Reserves `bytes` of the response memory budget for a copy of a watched list. Dropping the permit
+    /// releases them.
     ///
     /// # Errors
-    /// When there is never so much, too many wait already, or it takes too long.
+    /// If the size exceeds the budget, the queue is full, or the wait times out.
     pub async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ListError> {
         self.inner.room.take(bytes).await
     }
 
-    /// Notes what a client says of a subscription, for the rules that ask for it.
+    /// Records the properties of a client's subscription, for rules that match on them.
     pub fn subscribed(&self, client: &Client, properties: BTreeMap<String, String>) {
         self.inner.clients.subscribes(&self.inner.config.rules, client, properties);
     }
 
-    /// Forgets what a connection has sent: it has ended.
+    /// Drops the recorded state of a closed connection.
     pub fn forget(&self, connection: u64) {
         self.inner.clients.forget(connection);
     }
 
-    /// Whether clients are to be told that they may watch.
+    /// Returns whether watches are advertised to clients.
     pub fn offers_watches(&self) -> bool {
         self.inner.config.watchers
     }
 
-    /// How many different lists are watched.
+    /// Returns the number of distinct watched lists.
     pub fn n_watched(&self) -> usize {
         self.inner.watches.len()
     }
@@ -344,7 +348,8 @@ impl Inner {
         }
     }
 
-    /// Asks, or joins who is asking the same. There may be more topics than a pattern matches.
+    /// Calls the lister, or joins an equal call in flight. The result may include topics that `pattern` does
+    /// not match.
     async fn listed(
         self: &Arc<Self>,
         request: ListRequest,
@@ -362,19 +367,19 @@ impl Inner {
         let mut asked = self.join(question, lister)?;
         match asked.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(asked)) => asked.clone(),
-            // The sender was dropped without an answer.
+            // The sender was dropped without a result.
             Ok(None) | Err(_) => Err(ListError::Stopped),
         }
     }
 
-    /// Finds one topic by its name, with or without its domain.
+    /// Finds one topic by name, with or without its domain.
     async fn named(&self, request: ListRequest, name: String) -> Result<Arc<Listed>, ListError> {
         let index = Arc::clone(&self.index);
         let find = move || Arc::new(Listed::one(index.view(&request.namespace, request.mode), &name));
         self.lister.off_thread(find).await.ok_or(ListError::Stopped)
     }
 
-    /// Makes one client's answer of an asking's: on this thread if it is a short one.
+    /// Builds one client's response from a lister result. A short response is built on the calling thread.
     async fn answer(
         &self,
         listed: Arc<Listed>,
@@ -385,7 +390,7 @@ impl Inner {
         let mut selection = match self.select(&listed, pattern.as_ref()).await? {
             Ok(selection) => selection,
             Err(too_slow) => {
-                tracing::debug!(%too_slow, "pattern left to the client");
+                tracing::debug!(%too_slow, "pattern evaluation left to the client");
                 self.select(&listed, None).await?.map_err(|_nothing_was_matched| ListError::Stopped)?
             }
         };
@@ -406,7 +411,7 @@ impl Inner {
                 move || selection.write(lot, &buffers)
             };
             let lots = lots.into_iter().map(write).collect();
-            // It is as long as its names: whoever is done last lets go of it.
+            // The selection is as large as the list. Drop this reference, so that the last writer frees it.
             drop(selection);
             self.lister.off_threads(lots).await.ok_or(ListError::Stopped)?
         };
@@ -423,7 +428,8 @@ impl Inner {
             let piece = listed.select(candidates, pattern);
             return Ok(piece.map(|piece| listed.selection(vec![piece], pattern)));
         }
-        // A pattern that takes long has one place and one time limit, however many places there are.
+        // A pattern that needs the regex engine gets one thread and one time limit, however many threads are
+        // free.
         let n = match pattern.is_none_or(Pattern::is_a_range) {
             true => self.lister.places().min(usize::try_from(work).unwrap_or(usize::MAX) / MAX_INLINE_NAMES),
             false => 1,
@@ -438,7 +444,7 @@ impl Inner {
         Ok(pieces.map(|pieces| listed.selection(pieces, pattern)))
     }
 
-    /// The pattern to apply; none if the client is to do it.
+    /// Compiles the pattern, or returns `None` if the client must apply it.
     fn pattern(&self, text: &str) -> Result<Option<Pattern>, ListError> {
         if !self.config.evaluate_patterns || text.encode_utf16().nth(self.config.pattern_max_length).is_some()
         {
@@ -447,14 +453,14 @@ impl Inner {
         match Pattern::new(text) {
             Ok(pattern) => Ok(Some(pattern)),
             Err(PatternError::Inexact(reason)) => {
-                tracing::debug!(pattern = text, reason, "pattern left to the client");
+                tracing::debug!(pattern = text, reason, "pattern evaluation left to the client");
                 Ok(None)
             }
             Err(PatternError::Invalid(reason)) => Err(ListError::BadPattern { pattern: cut(text), reason }),
         }
     }
 
-    /// Joins the asking that is under way, or begins one.
+    /// Joins an equal lister call in flight, or starts one.
     fn join(
         self: &Arc<Self>,
         question: Arc<Question>,
@@ -477,7 +483,7 @@ impl Inner {
         let landing = Landing { inner: Arc::clone(self), flight: Arc::clone(&flight) };
         tokio::spawn(async move {
             let asked = landing.inner.lister.ask(&lister, &question).await;
-            // Out of the table first: who comes from now on asks anew.
+            // Remove the entry first, so that later requests start a new call.
             drop(landing);
             tell.send_replace(Some(asked));
         });
@@ -485,7 +491,7 @@ impl Inner {
     }
 }
 
-/// Takes an asking out of the table, however it ends.
+/// Removes a call from the in-flight table, however it ends.
 struct Landing {
     inner: Arc<Inner>,
     flight: Arc<Flight>,

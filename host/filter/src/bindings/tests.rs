@@ -28,7 +28,7 @@ fn table() -> Bindings {
     Bindings::new(Extensions::with_builtins(vec![builtin]))
 }
 
-/// A binding of one filter, `name`d so that it can be told from others.
+/// Returns a binding with one filter of class `name`, which identifies it in assertions.
 fn binding(target: Target, subscription: Option<&str>, name: &str) -> Binding {
     Binding {
         target,
@@ -55,7 +55,7 @@ fn check(table: &Bindings, name: &str, subscription: &str, expected: Option<&str
 }
 
 #[test]
-fn the_nearest_binding_wins() {
+fn most_specific_binding_wins() {
     let table = table();
     for (target, subscription, name) in [
         (exact("a/b/orders"), Some("late"), "exact-late"),
@@ -77,7 +77,7 @@ fn the_nearest_binding_wins() {
 }
 
 #[test]
-fn partitions_are_covered_by_their_base() {
+fn base_topic_binding_covers_partitions() {
     let table = table();
     table.put(binding(exact("p"), None, "exact"), []).unwrap();
     table.put(binding(pattern("public/default/q"), None, "pattern"), []).unwrap();
@@ -90,7 +90,7 @@ fn partitions_are_covered_by_their_base() {
 }
 
 #[test]
-fn a_pattern_matches_the_whole_name_and_may_keep_to_a_domain() {
+fn pattern_matches_whole_name_and_optional_domain() {
     let table = table();
     table.put(binding(pattern("a/b/x|a/b/y"), None, "both"), []).unwrap();
     table.put(binding(pattern("^non-persistent://c/d/.*$"), None, "volatile"), []).unwrap();
@@ -101,9 +101,9 @@ fn a_pattern_matches_the_whole_name_and_may_keep_to_a_domain() {
     check(&table, "non-persistent://c/d/x", "s", Some("volatile"));
 }
 
-/// What a broker writes down for itself is no message.
+/// System topics hold the broker's own records, which must not be filtered.
 #[test]
-fn system_topics_are_not_judged() {
+fn system_topics_are_not_filtered() {
     let table = table();
     table.put(binding(pattern("a/b/.*"), None, "all"), []).unwrap();
     check(&table, "a/b/__change_events", "s", None);
@@ -112,18 +112,19 @@ fn system_topics_are_not_judged() {
 }
 
 #[test]
-fn two_patterns_over_one_known_topic_are_refused() {
+fn patterns_overlapping_on_known_topic_are_rejected() {
     let table = table();
     table.put(binding(pattern("a/b/x.*"), None, "one"), []).unwrap();
     let known = || ["a/b/other", "a/b/xy-partition-0"].map(topic);
     let error = table.put(binding(pattern("a/b/.*y"), None, "two"), known()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "patterns \"a/b/.*y\" and \"a/b/x.*\" both match persistent://a/b/xy; bind that topic by its name, \
-         or change one"
+        "patterns \"a/b/.*y\" and \"a/b/x.*\" both match persistent://a/b/xy; bind the topic by \
+             name, or change one of the patterns"
     );
     assert_eq!(table.list().len(), 1);
-    // For one subscription it is a nearer binding, not a second one; and it may be replaced.
+    // A binding for one subscription is more specific, so it does not conflict. Replacing a binding does not
+    // conflict either.
     table.put(binding(pattern("a/b/.*y"), Some("late"), "two"), known()).unwrap();
     table.put(binding(pattern("a/b/x.*"), None, "one-again"), known()).unwrap();
     check(&table, "a/b/xy", "late", Some("two"));
@@ -131,7 +132,7 @@ fn two_patterns_over_one_known_topic_are_refused() {
 }
 
 #[test]
-fn the_same_expression_is_refused_without_any_topic() {
+fn equivalent_patterns_are_rejected_without_topics() {
     let table = table();
     table.put(binding(pattern("a/b/.*"), None, "one"), []).unwrap();
     let error = table.put(binding(pattern("persistent://a/b/.*"), None, "two"), []).unwrap_err();
@@ -142,7 +143,7 @@ fn the_same_expression_is_refused_without_any_topic() {
 }
 
 #[test]
-fn a_topic_that_two_patterns_come_to_match_is_paused() {
+fn new_topic_matching_two_patterns_is_paused() {
     let table = table();
     table.put(binding(pattern("a/b/x.*"), None, "test.A"), []).unwrap();
     table.put(binding(pattern("a/b/.*y"), None, "test.A"), []).unwrap();
@@ -154,9 +155,9 @@ fn a_topic_that_two_patterns_come_to_match_is_paused() {
     assert!(table.chain(&topic("a/b/xy"), "s").unwrap().pin().paused().is_none());
 }
 
-/// A start with thousands of bindings is not to take longer for each one that there is already.
+/// Startup with thousands of bindings must not take quadratic time.
 #[test]
-fn many_are_put_in_one_change() {
+fn put_all_is_one_atomic_change() {
     let table = table();
     let of_file = |target| Binding { origin: Origin::File, ..binding(target, None, "test.A") };
     let names = || (0..5000).map(|n| format!("a/b/t{n}"));
@@ -167,7 +168,7 @@ fn many_are_put_in_one_change() {
     table.put_all(patterns).unwrap();
     check(&table, "a/b/t1999-x", "s", Some("test.A"));
 
-    // All or none, and the one at fault is told by its number.
+    // All bindings are added or none, and the error has the index of the invalid one.
     let same = ["a/c/.*", "a/d/.*", "a/c/.*"];
     table.put_all(same.map(|text| of_file(pattern(text)))).unwrap();
     let (i, error) = table.put_all([pattern("a/e/.*"), pattern("(")].map(of_file)).unwrap_err();
@@ -179,7 +180,7 @@ fn many_are_put_in_one_change() {
 }
 
 #[test]
-fn the_file_s_bindings_change_only_there() {
+fn rest_cannot_change_file_bindings() {
     let table = table();
     let of_file = Binding { origin: Origin::File, ..binding(exact("t"), None, "file") };
     let of_rest = binding(exact("t"), None, "rest");
@@ -194,7 +195,7 @@ fn the_file_s_bindings_change_only_there() {
 }
 
 #[test]
-fn shapes_are_checked() {
+fn malformed_bindings_are_rejected() {
     #[track_caller]
     fn refused(binding: Binding, because: &str) {
         let table = table();
@@ -206,8 +207,8 @@ fn shapes_are_checked() {
     let good = binding(exact("t"), None, "x");
     let one = &good.filters[0];
     refused(Binding { filters: vec![], ..good.clone() }, "at least one filter");
-    refused(Binding { filters: vec![one.clone(); MAX_FILTERS + 1], ..good.clone() }, "names 33");
-    refused(binding(exact("t"), Some(""), "x"), "this one has 0");
+    refused(Binding { filters: vec![one.clone(); MAX_FILTERS + 1], ..good.clone() }, "has 33 filters");
+    refused(binding(exact("t"), Some(""), "x"), "name has 0 bytes");
     refused(binding(pattern(""), None, "x"), "it has 0 bytes");
     refused(binding(pattern(&"x".repeat(MAX_PATTERN_BYTES + 1)), None, "x"), "it has 1025 bytes");
     refused(binding(pattern("a)|(b"), None, "x"), "unopened group");
@@ -217,7 +218,7 @@ fn shapes_are_checked() {
 }
 
 #[test]
-fn a_configuration_is_checked_when_its_filter_is_there() {
+fn config_is_validated_if_filter_is_registered() {
     let table = table();
     let with = |name: &str| {
         let mut binding = binding(exact("t"), None, name);
@@ -227,17 +228,17 @@ fn a_configuration_is_checked_when_its_filter_is_there() {
     let error = table.put(with("test.A"), []).unwrap_err();
     assert!(matches!(error, BindingError::Filter(_)) && error.to_string().contains("minutes"), "{error}");
     assert_eq!(table.list(), []);
-    // Not registered yet: taken, and paused.
+    // An unregistered filter is accepted, and delivery pauses.
     table.put(with("test.Later"), []).unwrap();
     assert!(table.chain(&topic("t"), "s").unwrap().pin().paused().is_some());
-    // Taken before: kept, and paused, where forgetting it would let every message through.
+    // A stored binding is restored and pauses delivery. Dropping it would let every message through.
     table.restore([with("test.A")]).remove(0).unwrap();
     let pinned = table.chain(&topic("t"), "s").unwrap().pin();
     assert!(pinned.paused().unwrap().to_string().contains("minutes"));
 }
 
 #[test]
-fn the_generation_and_the_uses_follow_changes() {
+fn generation_and_usage_track_changes() {
     let table = table();
     assert!(table.usage(&class("test.A")).is_none());
     table.put(binding(exact("t"), None, "test.A"), []).unwrap();
@@ -250,7 +251,7 @@ fn the_generation_and_the_uses_follow_changes() {
 }
 
 #[test]
-fn bindings_are_written_as_people_write_them() {
+fn binding_serde_round_trip() {
     let text = json!({
         "pattern": "public/default/.*",
         "filters": ["demo.A", { "class": "demo.B", "config": { "minutes": 5 } }],
@@ -275,7 +276,7 @@ fn bindings_are_written_as_people_write_them() {
 }
 
 #[test]
-fn a_new_binding_that_can_never_apply_is_refused_and_a_stored_one_is_kept() {
+fn inapplicable_binding_is_rejected_when_new_but_restored_when_stored() {
     let group = |names: &str| binding(Target::Group(names.to_owned()), None, "test.A");
     let configured = |config| Binding {
         filters: vec![FilterRef { class: class("test.Missing"), config: Some(config) }],

@@ -1,4 +1,4 @@
-//! What a chain says of messages, and why it says nothing.
+//! Results of evaluating a chain: per-message outcomes, failures and pause reasons.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,60 +7,62 @@ use weir_extension::{Broke, ClassName, Configured, Identity, TopicName, Unavaila
 
 use super::UNAVAILABLE_PAUSE;
 
-/// What a chain says of one message, policy applied.
+/// A chain's result for one message, after the failure policy is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Every filter accepted it.
+    /// Every filter accepted the message.
     Accept,
-    /// A filter said no: it is acknowledged for this subscription.
+    /// A filter rejected the message. It is filtered out and acknowledged for this subscription.
     Reject,
-    /// A filter wants to be asked again after this delay.
+    /// A filter rescheduled the message for evaluation after this delay.
     Reschedule(Duration),
-    /// A filter failed on it and the policy is to deliver; the others accepted it.
+    /// A filter failed on the message and the policy is `deliver`. The other filters accepted it.
     Deliver(Arc<Failure>),
-    /// A filter broke on it, judged alone, and the policy is to try again later; or is to discard, and it
-    /// may be the filter that is broken; or it was not reached.
+    /// The message is withheld for a retry. Either a filter failed on it individually and the policy is
+    /// `withhold`; or the policy is `discard` but the filter itself may be faulty; or the message was not
+    /// evaluated in time.
     Withhold(Arc<Failure>),
-    /// A filter broke on it, judged alone, and the policy is to acknowledge it.
+    /// A filter failed on the message individually and the policy is `discard`, so it is acknowledged.
     Discard(Arc<Failure>),
 }
 
-/// Why a message has no verdict of a filter.
+/// Reason that a filter returned no verdict for a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The filter broke on it, judged alone.
-    #[error("{class} broke ({broke})")]
+    /// The filter failed on this message individually.
+    #[error("{class} failed ({broke})")]
     Broke {
         /// The filter.
         class: ClassName,
-        /// Which version of it.
+        /// The filter's version.
         identity: Arc<Identity>,
-        /// How it broke.
+        /// The cause of the failure.
         broke: Broke,
     },
-    /// The filter broke on a batch, and took too long to judge its messages one by one: this one is to be
-    /// judged another time.
-    #[error("{class} broke on a batch and is too slow to judge it one by one; this message was not reached")]
+    /// The filter failed on a batch, and time ran out while its messages were evaluated individually. This
+    /// message is retried later.
+    #[error("{class} failed on a batch and is too slow to evaluate its messages individually; this message \
+         was not evaluated")]
     NotReached {
         /// The filter.
         class: ClassName,
     },
-    /// The filter cannot be called at all. With the policy to deliver only.
+    /// The filter cannot be called. Occurs only with the `deliver` policy.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The filter broke on everything lately and is not called for a while. With the policy to deliver
-    /// only.
+    /// The filter is skipped because its circuit breaker is open. Occurs only with the `deliver` policy.
     #[error(
-        "{class} has been breaking on every message and is not called for a while; the last time: {broke}"
+        "{class} is skipped while its circuit breaker is open, because it failed on every message; \
+             last failure: {broke}"
     )]
     Resting {
         /// The filter.
         class: ClassName,
-        /// How it broke the last time.
+        /// The last failure.
         broke: Broke,
     },
-    /// The filter has not come back from a call. With the policy to deliver only.
-    #[error("{class} does not come back from a call, and is not called until then")]
+    /// A call of the filter hangs. Occurs only with the `deliver` policy.
+    #[error("{class} hangs in a call and is skipped until the call returns")]
     Away {
         /// The filter.
         class: ClassName,
@@ -68,7 +70,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The filter.
+    /// Returns the filter's class.
     pub fn class(&self) -> &ClassName {
         match self {
             Self::Broke { class, .. }
@@ -80,25 +82,25 @@ impl Failure {
     }
 }
 
-/// What a chain says of a batch.
+/// A chain's result for a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Judgement {
-    /// One outcome a message, in order.
+    /// One outcome per message, in order.
     Judged(Vec<Outcome>),
-    /// Nothing was judged and nothing may be delivered: the subscription waits at its cursor.
+    /// No message was evaluated and none may be delivered. Delivery pauses at the cursor.
     Paused(Paused),
 }
 
-/// A subscription waits: nothing is delivered, acknowledged or counted as an attempt.
+/// A pause in delivery. No message is delivered or acknowledged, and no attempt is counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Paused {
-    /// Why.
+    /// The reason for the pause.
     pub reason: PauseReason,
-    /// When to pin the chain again.
+    /// The delay before pinning the chain again.
     pub retry_after: Duration,
 }
 
-/// Why a subscription waits.
+/// Reason that delivery to a subscription is paused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PauseReason {
@@ -107,37 +109,39 @@ pub enum PauseReason {
     Unavailable(#[from] Unavailable),
     /// Two patterns match the topic, for the same subscriptions.
     #[error(
-        "patterns {first:?} and {second:?} both match {topic}; bind the topic by its name, or change one"
+        "patterns {first:?} and {second:?} both match {topic}; bind the topic by name, or change one \
+             of the patterns"
     )]
     Ambiguous {
         /// The topic.
         topic: TopicName,
-        /// One pattern.
+        /// The first matching pattern.
         first: String,
-        /// Another one.
+        /// The second matching pattern.
         second: String,
     },
-    /// A filter broke on every message of several batches.
-    #[error("{class} breaks on every message; the last time: {broke}")]
+    /// A filter's circuit breaker is open because it failed on every message of several batches.
+    #[error("{class} fails on every message; last failure: {broke}")]
     BreaksOnEverything {
         /// The filter.
         class: ClassName,
-        /// How it broke the last time.
+        /// The last failure.
         broke: Broke,
     },
-    /// A filter has not come back from a call.
+    /// A call of a filter hangs.
     #[error(
-        "{class} (version {version}) does not come back from a call, and nothing can end that: put another version \
-         into force (its file, or weir extension rollback {class}), or unbind it"
+        "{class} (version {version}) hangs in a call that cannot be interrupted; activate another \
+             version (replace its file, or run weir extension rollback {class}), or unbind it"
     )]
     Away {
         /// The filter.
         class: ClassName,
-        /// What it says of its own version.
+        /// The version that the filter declares.
         version: String,
     },
-    /// What was to judge did not work, and something else is in force by now, or nothing: it goes on with that at once.
-    #[error("{class} has been replaced, or unbound")]
+    /// The pinned filter was failing and has since been replaced or unbound. Evaluation is retried
+    /// immediately with the current chain.
+    #[error("{class} has been replaced or unbound")]
     Replaced {
         /// The filter.
         class: ClassName,
@@ -153,7 +157,7 @@ impl Paused {
         Self { reason: unavailable.into(), retry_after: UNAVAILABLE_PAUSE }
     }
 
-    /// Looked at again soon: it may come back after all.
+    /// Returns a pause with a short retry delay, since the call may still return.
     pub(crate) fn does_not_come_back(filter: &Configured) -> Self {
         Self { reason: PauseReason::away(filter), retry_after: UNAVAILABLE_PAUSE }
     }
@@ -171,6 +175,6 @@ impl PauseReason {
 
 impl std::fmt::Display for Paused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}; next try in {} ms", self.reason, self.retry_after.as_millis())
+        write!(f, "{}; retrying in {} ms", self.reason, self.retry_after.as_millis())
     }
 }

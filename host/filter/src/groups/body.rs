@@ -1,14 +1,14 @@
-//! What comes along with a registration, told apart by looking at it.
+//! Parser for the body of a filter upload. The format is detected from the content.
 //!
-//! | begins with | is |
+//! | Prefix | Content |
 //! | --- | --- |
-//! | `weir:class=` | a [`Reference`] to an extension that is installed |
+//! | `weir:class=` | a [`Reference`] to an installed extension |
 //! | `sql92:` | a condition on properties, for `weir.Sql92` |
-//! | `\0asm` | a component |
-//! | `(` | a component in WebAssembly's text format |
-//! | anything else without a brace | a component in base64, with line breaks or without |
+//! | `\0asm` | a binary component |
+//! | `(` | a component in the WebAssembly text format |
+//! | anything else without a brace | a component in base64, with optional line breaks |
 //!
-//! Clients were made to send Java source. That is never run.
+//! RocketMQ clients were designed to upload Java source, which weir never runs.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -17,45 +17,47 @@ use bytes::Bytes;
 use serde_json::json;
 use weir_extension::{ClassName, Reference};
 
-/// Padding may be there or not.
+/// Base64 with optional padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The longest text of a component that is read: it is parsed here.
+/// Maximum size of a component in text format, which is parsed in this process.
 const MAX_TEXT: usize = 16 << 20;
 
 const SQL92: &str = "sql92:";
 
-/// Why what came along is not taken.
+/// Reason for rejecting an upload body.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BodyError {
-    /// It is Java source.
-    #[error("this is Java source, which is not run here; {}", send_instead(class))]
+    /// The body is Java source.
+    #[error("the upload is Java source, which weir does not run; {}", send_instead(class))]
     Java {
-        /// The class that it was sent for.
+        /// The class name of the upload.
         class: ClassName,
     },
-    /// It is nothing that is known.
-    #[error("this is no filter: {reason}; {}", send_instead(class))]
+    /// The body has no recognized format.
+    #[error("the upload is not a filter: {reason}; {}", send_instead(class))]
     Unknown {
-        /// The class that it was sent for.
+        /// The class name of the upload.
         class: ClassName,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
 }
 
 fn send_instead(class: &ClassName) -> String {
     format!(
-        "send a WebAssembly component in base64 or as text, `weir:class=NAME` for an extension that is installed here, \
-         or `{SQL92}` and a condition on properties; or have {class} installed here"
+        "send a WebAssembly component in base64 or text format, `weir:class=NAME` for an installed \
+             extension, or `{SQL92}` followed by a condition on properties; or install {class} on this \
+             server"
     )
 }
 
-/// What a body stands for, as the door takes it. Nothing at all stands for what is installed under the class's name.
+/// Converts a body to the bytes that the registry accepts. An empty body refers to the installed extension
+/// with the same class name.
 pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyError> {
     let unknown = |reason: String| BodyError::Unknown { class: class.clone(), reason };
     if body.starts_with(b"\0asm") {
@@ -69,12 +71,12 @@ pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyErr
     }
     if text.starts_with(['(', ';']) {
         if text.len() > MAX_TEXT {
-            return Err(unknown(format!("its text has {} bytes, at most {MAX_TEXT} are read", text.len())));
+            return Err(unknown(format!("the component text has {} bytes; the limit is {MAX_TEXT}", text.len())));
         }
         let component = wat::parse_str(text);
         return component.map(Into::into).map_err(|error| {
             let error = error.to_string();
-            unknown(format!("its text cannot be read: {}", error.lines().next().unwrap_or_default()))
+            unknown(format!("invalid WebAssembly text: {}", error.lines().next().unwrap_or_default()))
         });
     }
     if text.contains('{') {
@@ -82,18 +84,18 @@ pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyErr
     }
     let packed: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let artifact = BASE64.decode(packed).map_err(|_where_does_not_matter| {
-        unknown(format!("it begins with neither {SQL92} nor weir:class=, and is not base64"))
+        unknown(format!("it does not start with {SQL92} or weir:class=, and is not base64"))
     })?;
     Ok(artifact.into())
 }
 
-/// What a body stands for where no artifact is taken: what it refers to, or else what is installed under the
-/// class's name.
+/// Converts a body to a reference, for when artifacts are not accepted. A body that is not a reference refers
+/// to the installed extension with the same class name.
 pub(super) fn reference(body: &Bytes, class: &ClassName) -> Bytes {
     let text = weir_text::decode(body).unwrap_or_default();
     let text = text.trim();
     if let Some(expression) = text.strip_prefix(SQL92) {
-        let class = ClassName::new("weir.Sql92").expect("it is a good class name");
+        let class = ClassName::new("weir.Sql92").expect("valid class name");
         let config = Some(json!({ "expression": expression.trim() }));
         return Reference { class, config }.to_string().into();
     }
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_is_told_by_its_look() {
+    fn format_is_detected_from_content() {
         let component = wat::parse_str("(component)").unwrap();
         check(&component, &component);
         check(b"(component)", &component);
@@ -139,24 +141,25 @@ mod tests {
         assert!(error.starts_with(reason), "{error}");
         assert!(
             error.contains("send a WebAssembly component in base64")
-                && error.contains("have demo.F installed")
+                && error.contains("install demo.F")
         );
     }
 
     #[test]
-    fn what_is_none_is_told_what_to_send() {
-        check_refused(b"package p;\npublic class F implements MessageFilter {}", "this is Java source");
-        check_refused(b"// (comment)\nclass F { }", "this is Java source");
-        check_refused(b"(component", "this is no filter: its text cannot be read");
+    fn invalid_body_error_lists_supported_formats() {
+        check_refused(b"package p;\npublic class F implements MessageFilter {}", "the upload is Java source");
+        check_refused(b"// (comment)\nclass F { }", "the upload is Java source");
+        check_refused(b"(component", "the upload is not a filter: invalid WebAssembly text");
         check_refused(
             b"n > 5",
-            "this is no filter: it begins with neither sql92: nor weir:class=, and is not base64",
+            "the upload is not a filter: it does not start with sql92: or weir:class=, and is not \
+                 base64",
         );
-        check_refused(b"\xff\xfd", "this is no filter: it is neither a component nor text");
+        check_refused(b"\xff\xfd", "the upload is not a filter: it is neither a component nor text");
     }
 
     #[test]
-    fn without_uploads_a_class_is_found_by_its_name() {
+    fn without_uploads_body_refers_to_installed_class() {
         let of = |body: &'static [u8]| {
             String::from_utf8(reference(&Bytes::from_static(body), &class()).to_vec()).unwrap()
         };

@@ -1,38 +1,39 @@
-//! Members of one group that send different versions: while a deployment goes on, some have the new one already.
+//! Version tracking for group members that send different filter versions, as during a rolling deployment.
 //!
-//! Each sends its own every thirty seconds. Of two versions the one that came later is the successor, and the older
-//! one does not come back as long as a member that lives sends its successor. Nothing of this is kept: for a while
-//! after a start, the version in force is taken to be sent by a member that has not said so yet.
+//! Each member resends its version every 30 seconds. Of two versions, the one first seen later is the
+//! successor. The older one is not reactivated while a live member sends the successor. This state is not
+//! persisted: for one member timeout after startup, the active version is assumed to have a live member that
+//! has not resent it yet.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use weir_extension::{MAX_GROUPS, OfGroup, Scope};
 
-/// A member that has not sent its version for so long sends it no more: two times were missed.
+/// A member that has not resent its version within this time has missed two intervals and no longer counts.
 const LIVES: Duration = Duration::from_secs(75);
 
-/// The most versions of one group that are told apart; the oldest are forgotten first.
+/// Maximum number of versions tracked per group. The oldest are dropped first.
 const MAX_VERSIONS: usize = 16;
 
-/// The member that stands for those that were there before the start.
+/// Placeholder ID for the members that existed before startup.
 const FROM_BEFORE: u64 = u64::MAX;
 
 pub(super) struct Members {
     started: Instant,
-    /// By `topic@group`: its versions, in the order in which they came.
+    /// The versions of each `topic@group`, in order of arrival.
     groups: HashMap<String, Vec<Version>>,
-    /// All that have sent something: most connections never do.
+    /// All members that have sent a version. Most connections never do.
     known: HashSet<u64>,
 }
 
-/// A version that members of a group send, or sent.
+/// A version that members of a group send or have sent.
 struct Version {
     /// Class and digest.
     name: String,
-    /// When somebody sent it last.
+    /// When any member last sent it.
     last: Instant,
-    /// Who sends it, and when that was last.
+    /// The members that send it, each with the time of its last upload.
     senders: HashMap<u64, Instant>,
 }
 
@@ -41,7 +42,7 @@ impl Version {
         Self { name, last: now, senders: HashMap::new() }
     }
 
-    /// Whether some member that lives sends it.
+    /// Returns whether a live member sends this version.
     fn is_sent(&self, now: Instant) -> bool {
         self.senders.values().any(|last| now.saturating_duration_since(*last) < LIVES)
     }
@@ -56,8 +57,8 @@ impl Members {
         Self { started: now, groups: HashMap::new(), known: HashSet::new() }
     }
 
-    /// A member sends this version, which is known to have taken the place of those `before`. Gives back whether it may
-    /// come into force, or is there.
+    /// Records that a member sent `version`, which is known to supersede `predecessors`. Returns whether the
+    /// version is active or may be activated.
     pub(super) fn sends(
         &mut self,
         group: &Scope,
@@ -81,7 +82,7 @@ impl Members {
         let is_current = |name: &str| current.as_deref() == Some(name);
         versions.retain(|known| is_current(&known.name) || !known.is_forgotten(now));
         for other in versions.iter_mut().filter(|other| other.name != version) {
-            // It has gone on to this one.
+            // The member has switched to this version.
             other.senders.remove(&member);
         }
         for name in before.iter().rev() {
@@ -104,7 +105,7 @@ impl Members {
         !is_superseded(versions, version, in_force, now)
     }
 
-    /// Whether the active version is a successor of this one, and a live member sends it.
+    /// Returns whether the active version is a successor of `version` and a live member sends it.
     pub(super) fn is_superseded(
         &self,
         group: &Scope,
@@ -116,7 +117,7 @@ impl Members {
         versions.is_some_and(|versions| is_superseded(versions, version, in_force, now))
     }
 
-    /// The versions whose place the one in force has taken, as far as members still sent them lately.
+    /// Returns the recently sent versions that the active version superseded.
     pub(super) fn before(&self, group: &Scope, in_force: &OfGroup) -> Vec<String> {
         let versions = self.groups.get(group.group().unwrap_or_default());
         let current = name(in_force, &in_force.sha256);
@@ -124,7 +125,7 @@ impl Members {
         before.take_while(|name| **name != current).cloned().collect()
     }
 
-    /// A member is gone.
+    /// Removes a member.
     pub(super) fn gone(&mut self, member: u64) {
         if self.known.remove(&member) {
             for version in self.groups.values_mut().flatten() {
@@ -144,7 +145,7 @@ pub(super) fn name(of: &OfGroup, sha256: &str) -> String {
     format!("{} {sha256}", of.key.class)
 }
 
-/// What is known of a group's versions after a start.
+/// Returns the initial version list of a group after startup.
 fn from_before(in_force: &OfGroup, now: Instant) -> Vec<Version> {
     let before = in_force.before.iter().rev().map(|sha256| Version::new(name(in_force, sha256), now));
     let mut versions: Vec<Version> = before.collect();
@@ -164,7 +165,7 @@ mod tests {
 
     const AGAIN: Duration = Duration::from_secs(30);
 
-    /// A group, and what is in force for it: whatever may be, is.
+    /// A simulated group that activates every version that it is allowed to.
     struct Group {
         members: Members,
         in_force: Option<OfGroup>,
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_successor_stays_while_a_member_sends_it() {
+    fn successor_stays_active_while_a_member_sends_it() {
         let mut group = Group::new();
         assert_eq!(group.sends(1, "old"), "old");
         assert_eq!(group.sends(2, "old"), "old");
@@ -212,40 +213,40 @@ mod tests {
         }
         assert_eq!(group.sends(1, "new"), "new");
         group.members.gone(3);
-        assert_eq!(group.sends(2, "old"), "new", "the first one sends it by now");
+        assert_eq!(group.sends(2, "old"), "new", "member 1 now sends the new version");
     }
 
     #[test]
-    fn who_goes_back_gets_the_older_one_back() {
+    fn older_version_is_reactivated_when_successor_has_no_sender() {
         let mut group = Group::new();
         group.sends(1, "old");
         group.sends(1, "new");
-        assert_eq!(group.sends(1, "old"), "old", "nobody sends the new one any more");
-        assert_eq!(group.sends(2, "new"), "new", "and back");
+        assert_eq!(group.sends(1, "old"), "old", "no member sends the new version any more");
+        assert_eq!(group.sends(2, "new"), "new", "the new version can be activated again");
         group.members.gone(2);
         assert_eq!(group.sends(1, "old"), "old");
-        // A connection that was lost for a moment.
+        // The member reconnects under a new ID.
         assert_eq!(group.sends(3, "new"), "new");
         group.now += LIVES;
-        assert_eq!(group.sends(1, "old"), "old", "it has said nothing for long");
+        assert_eq!(group.sends(1, "old"), "old", "the sender of the new version timed out");
     }
 
     #[test]
-    fn what_came_first_elsewhere_is_older_here() {
+    fn version_order_from_another_server_is_adopted() {
         let mut group = Group::new();
         assert_eq!(group.sends_after(0, "new", &["old"]), "new");
-        assert_eq!(group.sends(1, "old"), "new", "it is seen here for the first time");
+        assert_eq!(group.sends(1, "old"), "new", "the old version stays superseded although it is new to this server");
         let mut group = Group::new();
         group.sends(1, "new");
         assert_eq!(group.sends(2, "old"), "old");
-        assert_eq!(group.sends_after(0, "new", &["old"]), "new", "the order is that of the others");
+        assert_eq!(group.sends_after(0, "new", &["old"]), "new", "the other server's order applies");
         assert_eq!(group.sends(2, "old"), "new");
         let before = group.members.before(&Scope::of_group("T", "G"), group.in_force.as_ref().unwrap());
         assert_eq!(before, ["a.F old"]);
     }
 
     #[test]
-    fn after_a_start_the_one_in_force_has_time() {
+    fn active_version_has_grace_period_after_startup() {
         let mut group = Group::new();
         group.sends(1, "old");
         group.sends(2, "new");
@@ -255,6 +256,6 @@ mod tests {
         assert_eq!(group.sends(4, "newer"), "newer");
         group.members = Members::new(group.now);
         group.now += LIVES;
-        assert_eq!(group.sends(3, "new"), "new", "nobody came with the one in force");
+        assert_eq!(group.sends(3, "new"), "new", "no member resent the active version");
     }
 }

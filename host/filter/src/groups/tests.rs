@@ -1,4 +1,5 @@
-//! Groups by references and conditions; components take the same way, and are tested where they are compiled.
+//! Tests of group registrations that use references and SQL92 conditions. Components take the same path and
+//! are tested where they are compiled.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use super::*;
 use crate::chain::{Judgement, Outcome};
 use crate::workers::Worker;
 
-/// Accepts keys that begin with a letter.
+/// Accepts keys that start with the given prefix.
 struct Letter(String);
 
 impl MessageFilter for Letter {
@@ -55,7 +56,7 @@ fn upload(group: &str, class: &str, body: &str) -> Upload {
     }
 }
 
-/// The keys that a group gets of `a`, `b` and `ab`, or why it gets none.
+/// Returns which of the keys `a`, `b` and `ab` a group receives, or the reason that it receives none.
 fn gets(filters: &GroupFilters, group: &str, named: Option<&str>) -> String {
     let named = named.map(|named| ClassName::new(named).unwrap());
     let chain = match filters.chain("T", group, named.as_ref()) {
@@ -79,11 +80,11 @@ fn gets(filters: &GroupFilters, group: &str, named: Option<&str>) -> String {
 }
 
 #[test]
-fn each_group_has_its_own_across_a_restart() {
+fn registrations_are_per_group_and_survive_restart() {
     let folder = tempfile::tempdir().unwrap();
     let filters = open(folder.path(), true);
     let changes = filters.changes();
-    assert_eq!(gets(&filters, "one", None), "its consumers have sent none yet");
+    assert_eq!(gets(&filters, "one", None), "its consumers have not uploaded one yet");
     for (group, body) in
         [("one", "weir:class=demo.A"), ("two", "weir:class=demo.B"), ("three", "sql92:key = 'ab'")]
     {
@@ -96,7 +97,7 @@ fn each_group_has_its_own_across_a_restart() {
     let check = |filters: &GroupFilters| {
         assert_eq!(gets(filters, "one", None), "a ab");
         assert_eq!(gets(filters, "two", None), "b");
-        assert_eq!(gets(filters, "three", Some("demo.A")), "ab", "its own comes first");
+        assert_eq!(gets(filters, "three", Some("demo.A")), "ab", "the group's own registration takes precedence");
     };
     check(&filters);
     let listed = filters.extensions().list();
@@ -106,7 +107,7 @@ fn each_group_has_its_own_across_a_restart() {
     drop(filters);
     let filters = open(folder.path(), true);
     check(&filters);
-    // Another class of the same group takes the place of the one before.
+    // A different class from the same group replaces the previous one.
     filters.register(&upload("one", "p.Other", "weir:class=demo.A {\"letter\": \"b\"}")).unwrap();
     assert_eq!(gets(&filters, "one", None), "b");
     assert_eq!(gets(&filters, "two", None), "b");
@@ -117,12 +118,12 @@ fn each_group_has_its_own_across_a_restart() {
 }
 
 #[test]
-fn what_is_refused_leaves_what_is_in_force() {
+fn rejected_upload_keeps_active_version() {
     let folder = tempfile::tempdir().unwrap();
     let filters = open(folder.path(), true);
     let refused = |body: &str| filters.register(&upload("G", "p.F", body)).unwrap_err().to_string();
     for (body, reason) in [
-        ("public class F { }", "this is Java source, which is not run here"),
+        ("public class F { }", "the upload is Java source, which weir does not run"),
         ("weir:class=demo.C", "demo.C is not registered"),
         ("weir:class=weir.Tag", "\"expression\" is a required property"),
         ("sql92:a >", "expected a name, a literal or `(`"),
@@ -131,7 +132,7 @@ fn what_is_refused_leaves_what_is_in_force() {
         let error = refused(body);
         assert!(error.contains(reason), "{body}: {error}");
         let waits = gets(&filters, "G", None);
-        assert!(waits.contains("what its consumers sent was refused") && waits.contains(reason), "{waits}");
+        assert!(waits.contains("the upload from its consumers was rejected") && waits.contains(reason), "{waits}");
     }
     filters.register(&upload("G", "p.F", "weir:class=demo.A")).unwrap();
     refused("public class F { }");
@@ -139,9 +140,9 @@ fn what_is_refused_leaves_what_is_in_force() {
     assert!(matches!(filters.register(&upload("G", "p F", "")), Err(GroupError::Class(_))));
 }
 
-/// Bytes that are no artifact never become one; a full disk gets room again.
+/// Invalid bytes never become a valid artifact, whereas a full disk can recover.
 #[test]
-fn only_what_cannot_change_is_refused_for_good() {
+fn only_permanent_errors_are_never_retried() {
     let now = Instant::now();
     let (second, error) = (Duration::from_secs(1), |error| GroupError::Register(error));
     let no_artifact = error(RegisterError::NotAnArtifact("it is a page".to_owned()));
@@ -154,11 +155,11 @@ fn only_what_cannot_change_is_refused_for_good() {
 }
 
 #[test]
-fn who_sends_nothing_gets_what_is_installed_or_bound() {
+fn group_without_upload_uses_installed_class_or_binding() {
     let folder = tempfile::tempdir().unwrap();
     let filters = open(folder.path(), true);
     assert_eq!(gets(&filters, "G", Some("demo.B")), "b");
-    let reason = "its consumers have sent none yet, and demo.C, which they name, is not installed";
+    let reason = "its consumers have not uploaded one yet, and the class they specify, demo.C, is not installed";
     assert_eq!(gets(&filters, "G", Some("demo.C")), reason);
     let binding = Binding {
         target: Target::Group("T@G".to_owned()),
@@ -174,14 +175,14 @@ fn who_sends_nothing_gets_what_is_installed_or_bound() {
     assert_eq!(gets(&filters, "G", Some("demo.C")), "ab");
     let waiting = filters.chain("T", "G", None).unwrap();
     assert!(filters.bindings.remove(&binding.target, None).unwrap());
-    assert!(!waiting.is_bound(), "a filter that only breaks is not asked for what waits");
+    assert!(!waiting.is_bound(), "queued batches must be able to detect that the filter was unbound");
     filters.bindings.put(binding, []).unwrap();
     assert!(filters.chain("T", "G", None).unwrap().is_bound());
     assert_eq!(gets(&filters, "G", Some("demo.B")), "b");
 }
 
 #[test]
-fn without_uploads_a_class_is_bound_by_its_name() {
+fn without_uploads_class_is_resolved_by_name() {
     let folder = tempfile::tempdir().unwrap();
     let filters = open(folder.path(), false);
     filters.register(&upload("G", "demo.A", "public class A { }")).unwrap();
@@ -225,7 +226,7 @@ fn resending_the_active_version_does_not_wait_for_another_upload() {
 }
 
 #[test]
-fn an_upload_without_a_checksum_never_replaces_a_registration() {
+fn upload_without_checksum_never_replaces_registration() {
     let folder = tempfile::tempdir().unwrap();
     let filters = open(folder.path(), true);
     for (class, body, is_active) in [

@@ -1,7 +1,8 @@
-//! Serializes the registrations of each group.
+//! Per-group locks that serialize registrations.
 //!
-//! Whether an upload may replace the active version depends on which version is active. Without turns, uploads that
-//! were admitted at the same time would replace each other in the order in which their compilations end.
+//! Whether an upload may replace the active version depends on which version is active. Without the lock,
+//! uploads that were admitted at the same time would replace each other in the order in which their
+//! compilations end.
 
 use std::collections::HashSet;
 
@@ -14,20 +15,20 @@ pub(super) struct Turns {
     freed: Condvar,
 }
 
-/// The right to change one group's registration, until it is dropped.
+/// Exclusive access to one group's registration, released on drop.
 pub(super) struct Turn<'a> {
     turns: &'a Turns,
     group: &'a str,
 }
 
 impl Turns {
-    /// `None` if the group has a registration in progress.
+    /// Locks a group, or returns `None` if it has a registration in progress.
     pub(super) fn try_take<'a>(&'a self, group: &'a str) -> Option<Turn<'a>> {
         let is_free = self.busy.lock().insert(group.to_owned());
         is_free.then(|| Turn { turns: self, group })
     }
 
-    /// Waits until the group has no registration in progress.
+    /// Locks a group, blocking until it has no registration in progress.
     pub(super) fn take<'a>(&'a self, group: &'a str) -> Turn<'a> {
         let mut busy = self.busy.lock();
         while !busy.insert(group.to_owned()) {

@@ -1,5 +1,5 @@
-//! Judging messages for people who ask what a chain would say: nothing is delivered, acknowledged or counted, and no
-//! filter is left alone for what it does here.
+//! Dry-run evaluation, for diagnostics and probe messages. Nothing is delivered, acknowledged or counted, and
+//! failures do not open a circuit breaker.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,11 +12,12 @@ use crate::chain::{Called, Chain, Failure, Judgement, Paused, Pinned};
 use crate::shadow::Rehearsal;
 use crate::workers::Worker;
 
-/// How long the messages of a batch that broke are judged one by one.
+/// Time allowed for evaluating the messages of a failed batch individually.
 const ONE_BY_ONE: Duration = Duration::from_secs(2);
 
 impl Chain {
-    /// Whether a filter that broke on everything is at the end of its rest: the time to [hear a witness](Worker::hear_witness).
+    /// Returns whether a circuit breaker's backoff has expired, so that a [probe
+    /// message](Worker::evaluate_probe) is due.
     pub fn wants_witness(self: &Arc<Self>) -> bool {
         let Some(chain) = self.pin_if_known() else { return false };
         chain.filters().any(|(called, breaker)| {
@@ -28,16 +29,17 @@ impl Chain {
 }
 
 impl Worker {
-    /// Runs `work` with a worker that judges for people who ask, on instances of its own. For a thread of its own: it
-    /// stands back where the processors are busy, and nothing ends a call of a native library.
+    /// Runs `work` with a dry-run worker that has its own filter instances. Call this on a dedicated thread:
+    /// it lowers the thread's priority, and a call into a native library cannot be interrupted.
     pub fn for_people<T>(work: impl FnOnce(&mut Self) -> T) -> T {
         Rehearsal::stand_back();
         aside(|| work(&mut Self::aside(ONE_BY_ONE)))
     }
 
-    /// Asks the filters that have had to rest about the last of these messages, from elsewhere in the topic. One that gives
-    /// a verdict works: it is the messages at the cursor that are bad, and they are withheld. Else a run of them would
-    /// keep all that lies behind it waiting for ever.
+    /// Evaluates the last of `messages`, taken from elsewhere in the topic, with each filter whose circuit
+    /// breaker has opened. A verdict shows that the filter works and that the messages at the cursor are at
+    /// fault, so those are withheld. Without the probe, a run of poison messages would block all later
+    /// messages forever.
     pub fn hear_witness(&mut self, chain: &Pinned, messages: &Messages<'_>) {
         let Some(last) = (0..).take(messages.len()).last() else { return };
         chain.about().begin();
@@ -53,8 +55,8 @@ impl Worker {
         }
     }
 
-    /// As [`judge`](Self::judge), for nobody: what the chain would make of these messages now. A version on trial is
-    /// asked alone, and a filter that is left alone for a while is asked all the same.
+    /// Like [`evaluate`](Self::evaluate), as a dry run: returns what the chain would decide now. A version on
+    /// trial is called without its fallback, and an open circuit breaker is ignored.
     pub fn judge_aside(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Judgement {
         chain.about().begin();
         let mut batch = Batch::new(messages.len(), chain.on_failure());

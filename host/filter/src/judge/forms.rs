@@ -1,5 +1,5 @@
-//! A table of verdicts, whatever its form: any messages, cut into any batches, with any poison among them, get
-//! from a chain what the plain function gives each of them alone.
+//! Conformance test for native and WebAssembly filters. For any messages, batch boundaries and poison
+//! messages, a chain must give each message the outcome that the reference model gives it individually.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,14 +16,16 @@ use crate::workers::Worker;
 
 const CLASS: &str = "demo.Misbehaving";
 
-/// Fewer in a case than what makes a filter that breaks rest.
+/// Upper bound on messages per case, below the threshold that opens the circuit breaker.
 const MESSAGES: usize = 30;
 
-/// What the guest does with a message that tells it so: it judges, returns an error, or breaks its instance.
+/// The actions that a message can request from the guest: return a verdict, return an error, or crash the
+/// instance.
 const TABLE: [&str; 7] =
     ["accept", "reject", "reschedule", "error", "unknown", "panic", "panic-with-a-value"];
 
-/// Tests nothing: it is what the children of these tests run, which are this program with the argument `child`.
+/// Entry point of the subprocesses that these tests start by running this binary with the argument `child`.
+/// Not a test.
 #[test]
 fn child() {
     if std::env::var_os(CHILD).is_some() {
@@ -32,7 +34,7 @@ fn child() {
     }
 }
 
-/// An artifact in force, as the host has it.
+/// A registry with one active artifact.
 struct InForce {
     extensions: Arc<Extensions>,
     _folder: tempfile::TempDir,
@@ -44,7 +46,7 @@ impl InForce {
             .map_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").into(), PathBuf::from);
         let path = target.join("guests").join(file);
         let folder = tempfile::tempdir().unwrap();
-        // No deadline is met on a busy machine.
+        // A long deadline avoids spurious timeouts on a busy machine.
         let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
         let options = Options::new(folder.path().to_owned(), limits);
         let extensions = Extensions::open(options, Vec::new()).unwrap();
@@ -54,21 +56,21 @@ impl InForce {
     }
 }
 
-/// What becomes of a message: the plain function.
+/// The reference model: returns the expected outcome of one message.
 fn plain(what: &str, policy: OnFailure) -> &'static str {
     match (what, policy) {
         ("accept", _) => "accept",
         ("reject", _) => "reject",
         ("reschedule", _) => "reschedule 1ms",
-        (_, OnFailure::Deliver) => "broke, delivered",
-        (_, OnFailure::Withhold) => "broke, withheld",
-        (_, OnFailure::Discard) => "broke, discarded",
+        (_, OnFailure::Deliver) => "failed, delivered",
+        (_, OnFailure::Withhold) => "failed, withheld",
+        (_, OnFailure::Discard) => "failed, discarded",
     }
 }
 
 fn found(outcome: &Outcome) -> String {
     let broke = |failure: &Failure, then: &str| match failure {
-        Failure::Broke { .. } => format!("broke, {then}"),
+        Failure::Broke { .. } => format!("failed, {then}"),
         other => format!("{other}, {then}"),
     };
     match outcome {
@@ -81,7 +83,7 @@ fn found(outcome: &Outcome) -> String {
     }
 }
 
-/// Judges messages in batches that end at `ends`, by a chain of its own.
+/// Evaluates messages with a new chain, in batches that end at `ends`.
 fn judged(form: &InForce, table: &[&'static str], ends: &[usize], policy: OnFailure) -> Vec<String> {
     let bindings = Bindings::new(Arc::clone(&form.extensions));
     let topic = TopicName::new("t").unwrap();
@@ -119,7 +121,7 @@ fn judged(form: &InForce, table: &[&'static str], ends: &[usize], policy: OnFail
 }
 
 #[test]
-fn both_forms_give_the_verdicts_of_the_plain_function() {
+fn native_and_wasm_match_reference_model() {
     let forms = ["misbehaving.so", "misbehaving.wasm"].map(InForce::new);
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(48) };
     let tables = prop::collection::vec(select(TABLE.to_vec()), 1..MESSAGES);

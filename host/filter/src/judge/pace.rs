@@ -1,8 +1,9 @@
-//! How many messages one call of a filter gets.
+//! Adaptive batch sizing: the number of messages in one filter call.
 //!
-//! A call has one deadline, whatever it judges: of a filter that is right and slow, a thousand messages miss it where
-//! each alone would pass. And its thread gives way to others between calls, which is the only place where that of a native
-//! library can. So the calls of a costly filter begin again with one message, and grow as long as they are brief.
+//! A call has one deadline regardless of its size, so a correct but slow filter can miss it on a thousand
+//! messages although each would pass individually. In addition, a worker yields the CPU between calls, which
+//! is the only point at which a native library can. Calls of an expensive filter therefore restart at one
+//! message and grow while they stay short.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -11,45 +12,48 @@ use std::time::{Duration, Instant};
 use weir_extension::Configured;
 use weir_extension::clock::Stopwatch;
 
-/// A filter is costly if two calls in a row take longer. One may have only waited for a processor.
+/// A filter is expensive if two consecutive calls take longer than this. A single slow call may only have
+/// waited for a CPU.
 const LONG: Duration = Duration::from_millis(1);
 
-/// How long its calls are to take then; half as long or twice will do.
+/// Target duration of an expensive filter's calls. Half to twice this is accepted.
 const BRIEF: Duration = Duration::from_micros(120);
 
-/// Or so many times as long as its quickest: what a call costs whatever it judges stays a small part.
+/// The target is raised to this multiple of the fastest call, so that the fixed overhead of a call stays a
+/// small fraction.
 const QUICKEST_CALLS: u32 = 8;
 
-/// But no longer than this: far below the half second that a call's deadline is more than that of one message.
+/// Upper bound of the target. It is far below the 500 ms by which a call's deadline exceeds that of one
+/// message.
 pub(crate) const A_MOMENT: Duration = Duration::from_millis(100);
 
-/// After so many full calls they begin with one message again: what a call costs may have changed.
+/// After this many full calls the size restarts at one message, because the cost of a call may have changed.
 const ANEW_AFTER: u32 = 1024;
 
-/// After so many quick calls it is found out whether what was too much once still is.
+/// After this many fast calls, a size that failed earlier is tried again.
 const QUICK_CALLS: u32 = 64;
 
-/// A filter whose calls may have so many messages is as quick as others, and is forgotten.
+/// At this batch size a filter no longer counts as slow, and its state is dropped.
 const AS_MANY_AS_COME: usize = 1 << 14;
 
-/// What one thread knows of filters that were slow lately, by [`Configured::id`]: none, mostly.
+/// One thread's batch sizers for recently slow filters, by [`Configured::id`]. Usually empty.
 #[derive(Default)]
 pub(crate) struct Paces(HashMap<u64, (Weak<Configured>, Pace)>);
 
 struct Pace {
-    /// So many messages a call.
+    /// Maximum number of messages per call.
     most: usize,
-    /// So many broke a call.
+    /// The size at which a call failed.
     too_much: usize,
-    /// How many calls since were quick.
+    /// Number of fast calls since that failure.
     quick: u32,
-    /// Since they began with one message: the quickest call, and how many had all that they may.
+    /// Duration of the fastest call, and number of full calls, since the size restarted at one.
     quickest: Duration,
     n_full: u32,
 }
 
 impl Paces {
-    /// How many messages a call of this filter may have.
+    /// Returns the maximum number of messages in one call of this filter.
     pub(crate) fn most(&self, filter: &Configured) -> usize {
         if self.0.is_empty() {
             return usize::MAX;
@@ -57,7 +61,7 @@ impl Paces {
         self.0.get(&filter.id()).map_or(usize::MAX, |(_, pace)| pace.most)
     }
 
-    /// A call judged so many messages.
+    /// Records a successful call.
     pub(crate) fn went(&mut self, filter: &Arc<Configured>, messages: usize, took: Duration) {
         if took <= LONG && self.0.is_empty() {
             return;
@@ -75,7 +79,8 @@ impl Paces {
         }
     }
 
-    /// A call of so many messages broke, and each that was judged alone then has passed.
+    /// Records that a call of this size failed although each message evaluated individually afterwards
+    /// passed.
     pub(crate) fn was_too_much(&mut self, filter: &Arc<Configured>, messages: usize) {
         if messages > 1 {
             let pace = self.of(filter);
@@ -91,7 +96,7 @@ impl Paces {
 }
 
 impl Pace {
-    /// The next call tells.
+    /// The state after one slow call. The next call decides whether the filter is expensive.
     const ONCE_LONG: Self =
         Self { most: usize::MAX, too_much: usize::MAX, quick: 0, quickest: A_MOMENT, n_full: 0 };
 
@@ -123,16 +128,16 @@ impl Pace {
     }
 }
 
-/// The time that a filter has for a batch, in active time: waiting for a processor does not count.
+/// A filter's time budget for one batch, in active time. Waiting for a CPU does not count.
 pub(crate) struct Clock {
     began: Instant,
     stopwatch: Stopwatch,
     /// The sum of all laps.
     active: Duration,
-    /// Spent in calls that broke, and how much of that there may be.
+    /// Time spent in failed calls, and its limit.
     lost: Duration,
     patience: Duration,
-    /// How long the other calls may take.
+    /// Limit on the time spent in successful calls.
     turn: Option<Duration>,
 }
 
@@ -149,36 +154,36 @@ impl Clock {
         }
     }
 
-    /// The time since the last call of this, or since it began.
+    /// Returns the time since the previous lap, or since the start.
     pub(crate) fn lap(&mut self) -> Duration {
         let lap = self.stopwatch.lap();
         self.active += lap;
         lap
     }
 
-    /// The time since the last call does not count.
+    /// Excludes the time since the last call from the measurement.
     pub(crate) fn skip(&mut self) {
         let before = self.stopwatch.last_lap();
         self.stopwatch.lap();
         self.began += self.stopwatch.last_lap().duration_since(before);
     }
 
-    /// So much was spent in a call that broke.
+    /// Records time spent in a failed call.
     pub(crate) fn lose(&mut self, time: Duration) {
         self.lost += time;
     }
 
-    /// Wall-clock time from the beginning to the end of the last call, for the latency metrics.
+    /// Returns the wall-clock time from the start to the end of the last call, for the latency metrics.
     pub(crate) fn spent(&self) -> Duration {
         self.stopwatch.last_lap().duration_since(self.began)
     }
 
-    /// Active time from the beginning to the end of the last call.
+    /// Returns the active time from the start to the end of the last call.
     pub(crate) fn active(&self) -> Duration {
         self.active
     }
 
-    /// Whether the messages that are left have to wait.
+    /// Returns whether the budget is used up, so that the remaining messages must wait.
     pub(crate) fn is_up(&self) -> bool {
         let going = self.active.saturating_sub(self.lost);
         self.lost >= self.patience || self.turn.is_some_and(|turn| going >= turn)
@@ -189,7 +194,8 @@ impl Clock {
 mod tests {
     use super::*;
 
-    /// How many of a thousand messages a call gets in the end, where each call and each message cost so many microseconds.
+    /// Returns the call size that a batch of 1,000 messages converges to, given the costs per call and per
+    /// message in microseconds.
     fn settles_at(pace: &mut Pace, call: u64, message: u64) -> usize {
         for _ in 0..ANEW_AFTER + 20 {
             let messages = pace.most.min(1000);
@@ -199,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_as_brief_as_their_own_cost_allows() {
+    fn call_size_converges_according_to_cost() {
         for (call, message, messages) in [(1, 10, 8), (1, 1000, 8), (1, 60_000, 1), (2000, 1, 1000)] {
             assert_eq!(settles_at(&mut { Pace::ONCE_LONG }, call, message), messages, "{call} {message}");
         }
     }
 
     #[test]
-    fn they_follow_what_messages_and_calls_cost() {
+    fn call_size_adapts_when_costs_change() {
         let mut pace = Pace::ONCE_LONG;
         let costs = [(1, 2), (1, 50), (100, 0)];
         assert_eq!(costs.map(|(call, message)| settles_at(&mut pace, call, message)), [32, 8, 1000]);

@@ -1,4 +1,4 @@
-//! What must hold of very many: one poison among a million messages, one artifact on a thousand topics.
+//! Scale tests: one poison message among a million, and one artifact bound to a thousand topics.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::workers::{Worker, Workers};
 const MESSAGES: i64 = 1_000_000;
 const BATCH: i64 = 256;
 
-/// Neither the first nor the last of its batch.
+/// Neither the first nor the last message of its batch.
 const POISON: i64 = 654_321;
 
-/// Judges a message by its number, which it reads from the message; one number is too much for it.
+/// Evaluates a message by its sequence number, and traps on `POISON`.
 struct Numbers;
 
-/// The rule: a third is accepted, a third rejected, a third put off.
+/// Returns the expected verdict: a third each is accepted, rejected and rescheduled.
 fn rule(number: i64) -> Verdict {
     match number % 3 {
         0 => Verdict::Accept,
@@ -43,7 +43,7 @@ impl MessageFilter for Numbers {
             match messages.cell(*row, 0) {
                 Cell::Number(POISON) => return Err(too_much()),
                 Cell::Number(number) => verdicts.push(rule(number)),
-                other => panic!("{other:?} is no number"),
+                other => panic!("{other:?} is not a number"),
             }
         }
         Ok(())
@@ -51,14 +51,14 @@ impl MessageFilter for Numbers {
 }
 
 fn too_much() -> Broke {
-    Broke { kind: BrokeKind::Trap, reason: "too much".to_owned() }
+    Broke { kind: BrokeKind::Trap, reason: "poison message".to_owned() }
 }
 
 fn class() -> ClassName {
     ClassName::new("test.Numbers").unwrap()
 }
 
-/// The filter, whose instances are counted as they are made.
+/// Returns a registry with the filter. `created` counts its instances.
 fn extensions(made: &Arc<AtomicUsize>) -> Arc<Extensions> {
     let made = Arc::clone(made);
     Extensions::with_builtins(vec![Builtin::filter(class(), vec![Field::SequenceId], move |_| {
@@ -79,7 +79,7 @@ fn bind(bindings: &Bindings, topic: &TopicName) {
 }
 
 #[test]
-fn one_poison_among_a_million_bears_the_policy_and_nothing_else_does() {
+fn policy_applies_only_to_one_poison_message_in_a_million() {
     let made = Arc::new(AtomicUsize::new(0));
     let extensions = extensions(&made);
     let bindings = Bindings::new(Arc::clone(&extensions));
@@ -94,7 +94,7 @@ fn one_poison_among_a_million_bears_the_policy_and_nothing_else_does() {
         for number in numbers.clone() {
             messages.row().number(&Field::SequenceId, number);
         }
-        let Judgement::Judged(outcomes) = worker.judge(&pinned, &messages) else { panic!("it pauses") };
+        let Judgement::Judged(outcomes) = worker.judge(&pinned, &messages) else { panic!("unexpected pause") };
         worker.give_back(messages);
         assert_eq!(outcomes.len() as i64, numbers.end - first);
         for (number, outcome) in numbers.zip(outcomes) {
@@ -115,19 +115,20 @@ fn one_poison_among_a_million_bears_the_policy_and_nothing_else_does() {
     let counts = extensions.info(&class()).unwrap().counts;
     let said_no = counts.accepted + counts.rejected + counts.rescheduled;
     assert_eq!((counts.messages, said_no, counts.broke), (1_000_000, 999_999, 1));
-    // The batch, the poison with others before it, and the poison alone.
+    // Three calls fail: the batch, the poison message on a used instance, and the poison message on a fresh
+    // one.
     assert_eq!(counts.broken_calls.get("trap"), Some(&3));
     assert_eq!(
         counts.times.count(),
         MESSAGES.cast_unsigned().div_ceil(BATCH as u64),
-        "a batch is timed once"
+        "each batch is timed once"
     );
-    assert_eq!(made.load(Ordering::Relaxed), 4, "three of them were thrown away");
+    assert_eq!(made.load(Ordering::Relaxed), 4, "three instances were discarded");
     assert_eq!(counts.instances, 1);
 }
 
 #[tokio::test]
-async fn a_filter_of_a_thousand_topics_is_held_once_a_worker() {
+async fn filter_on_thousand_topics_has_one_instance_per_worker() {
     const TOPICS: usize = 1000;
     const THREADS: usize = 2;
     let made = Arc::new(AtomicUsize::new(0));
@@ -151,7 +152,7 @@ async fn a_filter_of_a_thousand_topics_is_held_once_a_worker() {
     assert_eq!(ids.len(), 1, "one version with one configuration");
     assert!((1..=THREADS).contains(&made.load(Ordering::Relaxed)));
     let alive = extensions.info(&class()).unwrap().counts.instances;
-    assert_eq!(alive, made.load(Ordering::Relaxed) as u64, "and none is made anew");
+    assert_eq!(alive, made.load(Ordering::Relaxed) as u64, "no instance is recreated");
     drop(workers);
-    assert_eq!(extensions.info(&class()).unwrap().counts.instances, 0, "they go with their workers");
+    assert_eq!(extensions.info(&class()).unwrap().counts.instances, 0, "instances are dropped with their workers");
 }

@@ -10,7 +10,7 @@ use crate::binding::{Binding, FilterRef, Origin, Target};
 use crate::bindings::Bindings;
 use crate::chain::{Chain, PauseReason};
 
-/// What a filter does with a message.
+/// A scripted filter's action for one message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Act {
     Accept,
@@ -18,19 +18,18 @@ enum Act {
     Later,
     /// Returns an error for the message.
     Err,
-    /// Breaks the whole call.
+    /// Fails the whole call.
     Trap,
-    /// Panics.
     Panic,
-    /// Gives no verdict.
+    /// Omits the verdict.
     Forget,
 }
 use Act::{Accept, Err as Error, Forget, Later, Panic, Reject, Trap};
 
-/// What every filter of a test does with each message of the batch at hand, and what was seen of it.
+/// The actions of every filter for the current batch, and a record of the calls.
 #[derive(Default)]
 struct Script {
-    /// By filter, then row.
+    /// Indexed by filter, then row.
     acts: Mutex<Vec<Vec<Act>>>,
     /// Filter and rows of each call.
     calls: Mutex<Vec<(usize, Vec<u32>)>>,
@@ -40,7 +39,7 @@ struct Script {
 struct Scripted {
     script: Arc<Script>,
     filter: usize,
-    /// How many messages an instance can take before it breaks.
+    /// Number of messages that an instance can evaluate before it fails.
     stamina: usize,
 }
 
@@ -66,14 +65,14 @@ impl MessageFilter for Scripted {
 }
 
 fn broke(kind: BrokeKind) -> Broke {
-    Broke { kind, reason: "as the script says".to_owned() }
+    Broke { kind, reason: "scripted failure".to_owned() }
 }
 
 struct Setting {
     script: Arc<Script>,
     extensions: Arc<Extensions>,
     chain: Arc<Chain>,
-    /// Without it nothing is bound.
+    /// Keeps the binding alive.
     _bindings: Bindings,
     worker: Worker,
 }
@@ -91,7 +90,7 @@ fn builtin(script: &Arc<Script>, filter: usize, stamina: usize) -> Builtin {
     })
 }
 
-/// A chain of some filters, all registered.
+/// Creates a fixture with a chain of registered filters.
 fn setting(policy: OnFailure, filters: usize, stamina: usize) -> Setting {
     let script = Arc::new(Script::default());
     let extensions = Extensions::with_builtins((0..filters).map(|f| builtin(&script, f, stamina)).collect());
@@ -111,7 +110,7 @@ fn setting(policy: OnFailure, filters: usize, stamina: usize) -> Setting {
 }
 
 impl Setting {
-    /// Judges one batch; `acts` by filter, then message.
+    /// Evaluates one batch. `actions` is indexed by filter, then message.
     fn judge(&mut self, acts: &[&[Act]]) -> Judgement {
         self.judge_at(acts, Instant::now())
     }
@@ -137,10 +136,10 @@ fn failure(filter: usize, act: Act) -> Arc<Failure> {
 
 fn failure_of(version: &str, filter: usize, act: Act) -> Arc<Failure> {
     let broke = match act {
-        Error => Broke { kind: BrokeKind::Error, reason: "it returned an error for this message".to_owned() },
+        Error => Broke { kind: BrokeKind::Error, reason: "the filter returned an error for this message".to_owned() },
         Panic => Broke { kind: BrokeKind::Panic, reason: "boom".to_owned() },
         Forget => {
-            Broke { kind: BrokeKind::BadAnswer, reason: "it gave 0 verdicts for 1 messages".to_owned() }
+            Broke { kind: BrokeKind::BadAnswer, reason: "the filter returned 0 verdicts for 1 messages".to_owned() }
         }
         _ => broke(BrokeKind::Trap),
     };
@@ -148,7 +147,7 @@ fn failure_of(version: &str, filter: usize, act: Act) -> Arc<Failure> {
     Arc::new(Failure::Broke { class: class(filter), identity, broke })
 }
 
-/// The rule for one message, without batches: what every judgement must come to.
+/// The reference model: returns the outcome of one message without batching.
 fn plain(policy: OnFailure, acts: impl IntoIterator<Item = Act>) -> Outcome {
     let mut outcome = Outcome::Accept;
     for (filter, act) in acts.into_iter().enumerate() {
@@ -170,7 +169,7 @@ fn plain(policy: OnFailure, acts: impl IntoIterator<Item = Act>) -> Outcome {
 const POLICIES: [OnFailure; 3] = [OnFailure::Deliver, OnFailure::Withhold, OnFailure::Discard];
 
 #[test]
-fn only_the_poison_bears_the_policy_wherever_it_lies() {
+fn policy_applies_only_to_poison_message_at_any_position() {
     let healthy = [Accept, Reject, Later, Accept, Reject];
     for policy in POLICIES {
         for poison in [Trap, Error, Panic, Forget] {
@@ -186,7 +185,7 @@ fn only_the_poison_bears_the_policy_wherever_it_lies() {
 }
 
 #[test]
-fn a_filter_sees_what_those_before_it_accepted() {
+fn filter_receives_only_messages_accepted_by_earlier_filters() {
     let mut setting = setting(OnFailure::Withhold, 3, usize::MAX);
     let judgement = setting.judge(&[
         &[Accept, Reject, Accept, Accept, Error],
@@ -201,7 +200,7 @@ fn a_filter_sees_what_those_before_it_accepted() {
 }
 
 #[test]
-fn delivered_on_failure_means_accepted_by_that_filter_only() {
+fn deliver_policy_skips_only_the_failed_filter() {
     let mut setting = setting(OnFailure::Deliver, 2, usize::MAX);
     let judgement = setting.judge(&[&[Trap, Trap, Accept], &[Accept, Reject, Accept]]);
     let delivered = Outcome::Deliver(failure(0, Trap));
@@ -209,14 +208,14 @@ fn delivered_on_failure_means_accepted_by_that_filter_only() {
 }
 
 #[test]
-fn an_error_for_a_message_is_not_judged_again() {
+fn per_message_error_is_not_retried_individually() {
     let mut setting = setting(OnFailure::Withhold, 1, usize::MAX);
     setting.judge(&[&[Error, Accept, Error]]);
     assert_eq!(setting.calls(), [(0, vec![0, 1, 2])]);
 }
 
 #[test]
-fn poison_is_found_with_two_fresh_instances() {
+fn isolating_poison_message_uses_two_fresh_instances() {
     let mut setting = setting(OnFailure::Withhold, 1, usize::MAX);
     setting.judge(&[&[Accept, Accept]]);
     assert_eq!(setting.script.instances.load(Ordering::Relaxed), 1);
@@ -224,28 +223,28 @@ fn poison_is_found_with_two_fresh_instances() {
     setting.judge(&[&[Trap, Accept, Accept]]);
     assert_eq!(setting.calls(), [(0, vec![0, 1, 2]), (0, vec![0]), (0, vec![1]), (0, vec![2])]);
     assert_eq!(setting.script.instances.load(Ordering::Relaxed), 3);
-    // The last one is warm again.
+    // The last instance is reused.
     setting.judge(&[&[Accept]]);
     assert_eq!(setting.script.instances.load(Ordering::Relaxed), 3);
 }
 
 #[test]
-fn what_others_left_behind_is_not_held_against_a_message() {
-    // An instance takes three messages: the call breaks, one by one all pass.
+fn exhausted_instance_is_not_blamed_on_message() {
+    // An instance fails after three messages. The batch call fails, but each message passes individually.
     let mut setting = setting(OnFailure::Discard, 1, 3);
     let judgement = setting.judge(&[&[Accept; 8]]);
     assert_eq!(judgement, Judgement::Judged(vec![Outcome::Accept; 8]));
 }
 
 #[test]
-fn a_lone_message_that_breaks_a_used_instance_gets_a_fresh_one() {
+fn single_message_failing_on_used_instance_is_retried_on_fresh_one() {
     let mut setting = setting(OnFailure::Discard, 1, 3);
     setting.judge(&[&[Accept; 3]]);
     assert_eq!(setting.judge(&[&[Accept]]), Judgement::Judged(vec![Outcome::Accept]));
 }
 
 #[test]
-fn a_missing_filter_pauses_unless_the_policy_is_to_deliver() {
+fn missing_filter_pauses_unless_policy_is_deliver() {
     for policy in POLICIES {
         let mut setting = setting(policy, 2, usize::MAX);
         assert!(setting.extensions.remove_builtin(&class(1)));
@@ -263,19 +262,19 @@ fn a_missing_filter_pauses_unless_the_policy_is_to_deliver() {
                 assert_eq!(setting.calls(), []);
             }
         }
-        // It comes back by itself once it is registered.
+        // Evaluation resumes once the filter is registered.
         setting.extensions.put_builtin(builtin(&setting.script, 1, usize::MAX));
         assert_eq!(setting.judge(&acts), Judgement::Judged(vec![Outcome::Reject, Outcome::Reject]));
     }
 }
 
 #[test]
-fn a_version_that_stays_away_from_many_calls_is_called_for_nobody() {
+fn version_with_four_hung_calls_is_disabled() {
     for policy in POLICIES {
         let mut setting = setting(policy, 1, usize::MAX);
         let filter = setting.extensions.configured(&class(0), Kind::Filter, None).unwrap();
         (0..3).for_each(|_| filter.stays_away());
-        assert_eq!(setting.judge(&[&[Accept]]), Judgement::Judged(vec![Outcome::Accept]), "others go on");
+        assert_eq!(setting.judge(&[&[Accept]]), Judgement::Judged(vec![Outcome::Accept]), "other subscriptions continue");
         filter.stays_away();
         let judged = setting.judge(&[&[Reject]]);
         match (policy, &judged) {
@@ -296,7 +295,7 @@ fn a_version_that_stays_away_from_many_calls_is_called_for_nobody() {
 }
 
 #[test]
-fn a_batch_ends_with_the_versions_it_began_with() {
+fn batch_finishes_with_pinned_versions() {
     let mut setting = setting(OnFailure::Withhold, 1, usize::MAX);
     let other = Arc::new(Script::default());
     *other.acts.lock() = vec![vec![Reject]];
@@ -311,24 +310,24 @@ fn a_batch_ends_with_the_versions_it_began_with() {
 }
 
 #[test]
-fn a_chain_reads_each_field_once_in_order() {
+fn chain_reads_each_field_once_in_order() {
     let setting = setting(OnFailure::Withhold, 2, usize::MAX);
     let property = |name: &str| Field::Property(name.into());
     assert_eq!(setting.chain.pin().reads()[..], [Field::Key, property("p0"), property("p1")]);
 }
 
 #[test]
-fn a_filter_that_breaks_on_everything_pauses_the_subscription() {
+fn filter_failing_on_every_message_pauses_subscription() {
     let mut setting = setting(OnFailure::Discard, 1, usize::MAX);
     let now = Instant::now();
-    // Nothing is acknowledged on the account of a filter that may be the one to blame.
+    // Nothing is discarded while the filter itself may be faulty.
     let all_broke = Judgement::Judged(vec![Outcome::Withhold(failure(0, Trap)); 20]);
     assert_eq!(setting.judge_at(&[&[Trap; 20]], now), all_broke);
-    let Judgement::Paused(paused) = setting.judge_at(&[&[Trap; 20]], now) else { panic!("it should pause") };
-    assert!(paused.to_string().contains("test.F0 breaks on every message"), "{paused}");
+    let Judgement::Paused(paused) = setting.judge_at(&[&[Trap; 20]], now) else { panic!("expected a pause") };
+    assert!(paused.to_string().contains("test.F0 fails on every message"), "{paused}");
     assert!(setting.chain.pin_at(now).paused().is_some());
     setting.calls();
-    // Nothing is called while it rests; then one batch is a trial.
+    // The filter is not called while the breaker is open. After the backoff, one batch is a probe.
     assert!(matches!(setting.judge_at(&[&[Accept]], now), Judgement::Paused(_)));
     assert_eq!(setting.calls(), []);
     let later = now + paused.retry_after + Duration::from_secs(1);
@@ -342,16 +341,16 @@ fn a_filter_that_breaks_on_everything_pauses_the_subscription() {
 }
 
 #[test]
-fn a_backlog_is_never_acknowledged_by_a_filter_that_breaks_on_everything() {
+fn filter_failing_on_every_message_never_discards_backlog() {
     let mut setting = setting(OnFailure::Discard, 1, usize::MAX);
     let mut now = Instant::now();
     let withheld = Judgement::Judged(vec![Outcome::Withhold(failure(0, Trap))]);
     for _ in 0..100 {
-        // One by one and slowly, so that it is not seen in a rush.
+        // Single messages, too far apart to open the breaker.
         now += Duration::from_secs(600);
         assert_eq!(setting.judge_at(&[&[Trap]], now), withheld);
     }
-    // It works, and breaks on everything afterwards: a few may have been poison.
+    // After one verdict the filter fails on every message. Only the first few are treated as poison messages.
     setting.judge_at(&[&[Accept]], now);
     let mut discarded = 0;
     for _ in 0..100 {
@@ -362,13 +361,13 @@ fn a_backlog_is_never_acknowledged_by_a_filter_that_breaks_on_everything() {
         }
     }
     assert_eq!(discarded, 8);
-    // Beside one that gets a verdict it is the message's fault.
+    // If another message of the batch gets a verdict, the failed message is at fault.
     let judgement = setting.judge_at(&[&[Trap, Reject]], now);
     assert_eq!(judgement, Judgement::Judged(vec![Outcome::Discard(failure(0, Trap)), Outcome::Reject]));
 }
 
 #[test]
-fn what_is_not_reached_in_time_is_withheld_whatever_the_policy() {
+fn unevaluated_messages_are_withheld_under_every_policy() {
     for policy in POLICIES {
         let mut setting = setting(policy, 2, usize::MAX);
         setting.worker = Worker::with_patience(Duration::ZERO);
@@ -376,7 +375,7 @@ fn what_is_not_reached_in_time_is_withheld_whatever_the_policy() {
         let not_reached = Outcome::Withhold(Arc::new(Failure::NotReached { class: class(0) }));
         let expected = vec![Outcome::Accept, not_reached.clone(), not_reached];
         assert_eq!(setting.judge(&acts), Judgement::Judged(expected), "{policy:?}");
-        // The call, the first alone; the next filter gets what is left.
+        // The batch call, then the first message individually. The next filter gets the one accepted message.
         assert_eq!(setting.calls(), [(0, vec![0, 1, 2]), (0, vec![0]), (1, vec![0])]);
         let counts = setting.extensions.info(&class(0)).unwrap().counts;
         assert_eq!((counts.accepted, counts.broke, counts.passed_alone), (1, 0, 0));
@@ -384,7 +383,7 @@ fn what_is_not_reached_in_time_is_withheld_whatever_the_policy() {
 }
 
 #[test]
-fn a_new_version_ends_the_pause() {
+fn new_version_ends_pause() {
     let mut setting = setting(OnFailure::Withhold, 1, usize::MAX);
     for _ in 0..3 {
         setting.judge(&[&[Trap; 20]]);
@@ -395,9 +394,9 @@ fn a_new_version_ends_the_pause() {
     assert_eq!(setting.judge(&[&[Accept]]), Judgement::Judged(vec![Outcome::Accept]));
 }
 
-/// Whoever asks learns what waits, also while nothing is judged.
+/// The pause reason is available even while no batch is being evaluated.
 #[test]
-fn how_a_chain_stands_is_known_between_batches() {
+fn pause_reason_is_available_between_batches() {
     let mut setting = setting(OnFailure::Withhold, 2, usize::MAX);
     let standing = |setting: &Setting| setting.chain.standing().map(|reason| reason.to_string());
     assert_eq!(standing(&setting), None);
@@ -405,26 +404,26 @@ fn how_a_chain_stands_is_known_between_batches() {
     for _ in 0..3 {
         setting.judge_at(&[&[Accept; 20], &[Trap; 20]], began);
     }
-    let breaks = "test.F1 breaks on every message; the last time: trap: as the script says";
+    let breaks = "test.F1 fails on every message; last failure: trap: scripted failure";
     assert_eq!(standing(&setting).as_deref(), Some(breaks));
     let rested = began + Duration::from_secs(10);
-    assert!(setting.chain.pin_at(rested).paused().is_none(), "it may be tried");
-    assert_eq!(standing(&setting).as_deref(), Some(breaks), "and was not yet");
+    assert!(setting.chain.pin_at(rested).paused().is_none(), "the backoff has expired");
+    assert_eq!(standing(&setting).as_deref(), Some(breaks), "no probe batch has run yet");
     setting.judge_at(&[&[Reject], &[Trap]], rested);
-    assert_eq!(standing(&setting), None, "the batch was judged without it");
+    assert_eq!(standing(&setting), None, "the batch did not reach the failing filter");
 
     let no_instance = Builtin::filter(class(1), Vec::new(), |_| Err(broke(BrokeKind::Memory)));
     setting.extensions.put_builtin(no_instance);
     setting.judge(&[&[Accept], &[Accept]]);
-    assert!(standing(&setting).is_some_and(|reason| reason.contains("no instance of it could be made")));
+    assert!(standing(&setting).is_some_and(|reason| reason.contains("failed to create an instance")));
     setting.extensions.put_builtin(builtin(&setting.script, 1, usize::MAX));
-    assert_eq!(standing(&setting), None, "it is another one");
+    assert_eq!(standing(&setting), None, "the filter was replaced");
     setting.extensions.remove_builtin(&class(1));
     assert_eq!(standing(&setting).as_deref(), Some("test.F1 is not registered"));
 }
 
 #[test]
-fn with_deliver_a_filter_that_breaks_on_everything_is_passed_over() {
+fn deliver_policy_skips_filter_with_open_breaker() {
     let mut setting = setting(OnFailure::Deliver, 2, usize::MAX);
     for _ in 0..2 {
         let judgement = setting.judge(&[&[Trap; 20], &[Accept; 20]]);
@@ -438,10 +437,11 @@ fn with_deliver_a_filter_that_breaks_on_everything_is_passed_over() {
 }
 
 proptest! {
-    /// However messages are cut into batches and whichever of them are poison: each gets what it would
-    /// get alone. (Fewer than what makes a filter rest, or doubted: then it discards nothing.)
+    /// For any batch boundaries and poison messages, each message gets the outcome that it would get
+    /// individually. The failures are too few to open the breaker or make the filter suspect, which would
+    /// suspend discarding.
     #[test]
-    fn batches_do_not_matter(
+    fn outcomes_are_independent_of_batching(
         policy in prop::sample::select(&POLICIES[..]),
         messages in prop::collection::vec(prop::array::uniform2(prop::sample::select(
             &[Accept, Accept, Reject, Later, Error, Trap, Forget][..],
@@ -458,7 +458,7 @@ proptest! {
             if batch.is_empty() {
                 break;
             }
-            // Both show that they work.
+            // Both filters return a verdict, so neither is suspect.
             setting.judge(&[&[Accept], &[Accept]]);
             let acts = [0, 1].map(|f| batch.iter().map(|acts| acts[f]).collect::<Vec<_>>());
             match setting.judge(&[&acts[0], &acts[1]]) {
@@ -471,8 +471,8 @@ proptest! {
     }
 }
 
-/// A chain of one filter whose version is on trial: the new one follows the script of filter 0, the last good
-/// one that of filter 1.
+/// Creates a chain of one filter on trial. The new version follows the script of filter 0, and the last good
+/// version follows that of filter 1.
 fn on_trial(policy: OnFailure) -> Setting {
     let setting = setting(policy, 1, 1000);
     let scripted = |filter: usize| {
@@ -497,7 +497,7 @@ fn check_trial(setting: &Setting, judged: u64, broke: u64) {
 }
 
 #[test]
-fn on_trial_the_last_good_version_judges_what_breaks_the_new_one() {
+fn trial_falls_back_to_last_good_version_on_failure() {
     for policy in [OnFailure::Withhold, OnFailure::Discard, OnFailure::Deliver] {
         let mut setting = on_trial(policy);
         let reads = Arc::clone(setting.chain.pin().reads());
@@ -512,24 +512,24 @@ fn on_trial_the_last_good_version_judges_what_breaks_the_new_one() {
         assert_eq!(
             asked.map(|(_, rows)| rows).collect::<Vec<_>>(),
             [[1, 2, 4, 5]],
-            "once, and no more than it must"
+            "the fallback is called once, with the failed rows only"
         );
         check_trial(&setting, 6, 4);
     }
 }
 
 #[test]
-fn what_breaks_both_bears_the_policy_and_says_nothing_of_the_new_one() {
+fn failure_of_both_versions_applies_policy_and_is_not_counted_in_trial() {
     let mut setting = on_trial(OnFailure::Withhold);
     let outcomes = setting.judge(&[&[Accept, Trap, Accept], &[Accept, Panic, Accept]]);
     let withheld = Outcome::Withhold(failure_of("new", 0, Trap));
     let expected = vec![Outcome::Accept, withheld, Outcome::Accept];
-    assert_eq!(outcomes, Judgement::Judged(expected), "the failure is told that the new one had");
+    assert_eq!(outcomes, Judgement::Judged(expected), "the new version's failure is reported");
     check_trial(&setting, 2, 0);
 }
 
 #[test]
-fn a_version_that_breaks_on_everything_pauses_nothing_while_the_last_good_one_judges() {
+fn trial_version_failing_on_every_message_does_not_pause() {
     let mut setting = on_trial(OnFailure::Withhold);
     for n in 1..=10 {
         let outcomes = setting.judge(&[&[Trap; 64], &[Accept; 64]]);
@@ -539,7 +539,7 @@ fn a_version_that_breaks_on_everything_pauses_nothing_while_the_last_good_one_ju
 }
 
 #[test]
-fn a_trial_counts_every_message_of_a_turn() {
+fn trial_counts_every_message_of_time_slice() {
     let mut setting = on_trial(OnFailure::Withhold);
     setting.judge(&[&[Trap; 8], &[Accept; 8]]);
     *setting.script.acts.lock() = vec![vec![Trap; 8], vec![Accept; 8]];
@@ -552,17 +552,17 @@ fn a_trial_counts_every_message_of_a_turn() {
 }
 
 #[test]
-fn what_the_new_one_is_too_slow_for_is_judged_by_the_last_good_one() {
+fn trial_falls_back_for_unevaluated_messages() {
     let mut setting = on_trial(OnFailure::Withhold);
     setting.worker = Worker::with_patience(Duration::ZERO);
     let outcomes = setting.judge(&[&[Trap; 8], &[Accept; 8]]);
     assert_eq!(outcomes, Judgement::Judged(vec![Outcome::Accept; 8]));
-    // The first row is always judged; of the others nothing is known.
+    // The first row is always evaluated. The other rows do not count in the trial.
     check_trial(&setting, 1, 1);
 }
 
 #[test]
-fn where_no_instance_can_be_made_the_last_good_one_judges() {
+fn trial_falls_back_when_instantiation_fails() {
     let mut setting = on_trial(OnFailure::Withhold);
     let broken = Builtin::filter(class(0), Vec::new(), |_| Err(broke(BrokeKind::Memory))).with_version("new");
     let rule = TrialRule { messages: 1 << 40, minimum: 1 << 40, broken_of_million: 0 };

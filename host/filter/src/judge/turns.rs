@@ -1,4 +1,5 @@
-//! A filter that is right and slow: every message gets its verdict, in its place, and others get the thread meanwhile.
+//! Tests of slow and failing filters: every message gets its verdict in order, and other subscriptions can
+//! use the thread in between.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::bindings::Bindings;
 use crate::chain::{Chain, Judgement, Outcome, PauseReason};
 use crate::workers::Worker;
 
-/// Accepts every other message.
+/// Accepts every second message.
 struct Slow {
     pace: Arc<Pace>,
     each: Duration,
@@ -22,7 +23,7 @@ struct Slow {
 
 #[derive(Default)]
 struct Pace {
-    /// More messages miss the deadline of a call.
+    /// A call with more messages than this misses its deadline.
     most: AtomicUsize,
     calls: AtomicUsize,
     missed: AtomicUsize,
@@ -35,7 +36,7 @@ impl MessageFilter for Slow {
             self.pace.missed.fetch_add(1, Ordering::Relaxed);
             return Err(Broke { kind: BrokeKind::Deadline, reason: "too many at once".to_owned() });
         }
-        #[expect(clippy::disallowed_methods, reason = "it is what takes the time")]
+        #[expect(clippy::disallowed_methods, reason = "the sleep simulates a slow filter")]
         std::thread::sleep(self.each * u32::try_from(rows.len()).unwrap());
         let verdict = |row: &u32| if row.is_multiple_of(2) { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(rows.iter().map(verdict));
@@ -43,7 +44,7 @@ impl MessageFilter for Slow {
     }
 }
 
-/// A chain, and the table that it is from.
+/// A chain and its binding table.
 struct Bound {
     chain: Arc<Chain>,
     bindings: Arc<Bindings>,
@@ -70,7 +71,7 @@ fn slow(pace: &Arc<Pace>, each: Duration) -> Builtin {
     })
 }
 
-/// Of two subscriptions.
+/// Returns the chains of two subscriptions.
 fn two_chains(pace: &Arc<Pace>, each: Duration) -> [Bound; 2] {
     let class = ClassName::new(CLASS).unwrap();
     let bindings = Arc::new(Bindings::new(Extensions::with_builtins(vec![slow(pace, each)])));
@@ -90,7 +91,7 @@ fn two_chains(pace: &Arc<Pace>, each: Duration) -> [Bound; 2] {
 }
 
 #[test]
-fn who_comes_to_a_filter_that_only_breaks_finds_out_by_a_few_messages() {
+fn second_subscription_samples_filter_that_only_fails() {
     let pace = Arc::<Pace>::default();
     let (chains, mut worker) = (two_chains(&pace, Duration::ZERO), Worker::default());
     let calls = chains.map(|chain| {
@@ -102,11 +103,11 @@ fn who_comes_to_a_filter_that_only_breaks_finds_out_by_a_few_messages() {
         pace.calls.load(Ordering::Relaxed) - before
     });
     assert!(calls[0] > 100, "{calls:?}");
-    assert_eq!(calls[1], 4, "three together, and each alone");
+    assert_eq!(calls[1], 4, "one call with the three samples, then one for each");
 }
 
 #[test]
-fn what_waits_for_a_filter_that_only_breaks_goes_to_the_one_that_replaced_it() {
+fn batch_queued_for_failing_filter_moves_to_replacement() {
     let pace = Arc::<Pace>::default();
     let (chain, mut worker) = (chain(&pace, Duration::ZERO), Worker::default());
     let mut view = Messages::new(Arc::clone(chain.pin().reads()));
@@ -125,7 +126,7 @@ fn what_waits_for_a_filter_that_only_breaks_goes_to_the_one_that_replaced_it() {
 }
 
 #[test]
-fn what_waits_for_a_filter_that_only_breaks_does_not_once_that_is_unbound() {
+fn batch_queued_for_failing_filter_is_released_when_unbound() {
     let pace = Arc::<Pace>::default();
     let (chain, mut worker) = (chain(&pace, Duration::ZERO), Worker::default());
     let mut view = Messages::new(Arc::clone(chain.pin().reads()));
@@ -140,8 +141,8 @@ fn what_waits_for_a_filter_that_only_breaks_does_not_once_that_is_unbound() {
 }
 
 #[test]
-fn a_message_that_breaks_the_filter_holds_up_none_behind_it() {
-    // It breaks on the first message, whoever gets that.
+fn poison_message_does_not_block_later_messages() {
+    // The filter fails on its first message.
     let pace = Arc::<Pace>::default();
     let (chains, mut worker) = (two_chains(&pace, Duration::ZERO), Worker::default());
     let mut judge = |chain: &Arc<Chain>, messages: usize| {
@@ -152,7 +153,7 @@ fn a_message_that_breaks_the_filter_holds_up_none_behind_it() {
     };
     let [one, another] = &chains;
     assert!(matches!(judge(one, 1), Judgement::Judged(outcomes) if outcomes.len() == 1));
-    // From now on it is right, but for that one: whoever comes next gets a verdict at once.
+    // The filter works from now on, so both subscriptions get verdicts immediately.
     pace.most.store(usize::MAX, Ordering::Relaxed);
     assert_eq!(judge(another, 40), Judgement::Judged(verdicts(40)));
     assert_eq!(judge(one, 40), Judgement::Judged(verdicts(40)));
@@ -163,7 +164,7 @@ fn verdicts(messages: usize) -> Vec<Outcome> {
 }
 
 #[test]
-fn calls_become_as_small_as_the_deadline_wants_and_large_again() {
+fn call_size_shrinks_to_meet_deadline_and_recovers() {
     const MESSAGES: usize = 1024;
     let pace = Arc::new(Pace { most: AtomicUsize::new(40), ..Pace::default() });
     let (chain, mut worker) = (chain(&pace, Duration::ZERO).pin(), Worker::default());
@@ -181,11 +182,11 @@ fn calls_become_as_small_as_the_deadline_wants_and_large_again() {
         assert!(missed <= 2, "{missed} of {calls} calls missed their deadline");
     }
     pace.most.store(usize::MAX, Ordering::Relaxed);
-    assert!((0..1000).any(|_| judge() == (1, 0)), "they never become large again");
+    assert!((0..1000).any(|_| judge() == (1, 0)), "the call size never recovered");
 }
 
 #[test]
-fn after_two_long_calls_a_filter_gets_fewer_messages_a_call() {
+fn call_size_shrinks_after_two_slow_calls() {
     const MESSAGES: usize = 20;
     let pace = Arc::new(Pace { most: AtomicUsize::new(usize::MAX), ..Pace::default() });
     let (chain, mut worker) = (chain(&pace, Duration::from_micros(100)).pin(), Worker::default());
@@ -199,7 +200,7 @@ fn after_two_long_calls_a_filter_gets_fewer_messages_a_call() {
 }
 
 #[test]
-fn a_turn_ends_within_a_batch_and_the_next_goes_on_there() {
+fn time_slice_ends_mid_batch_and_next_one_resumes() {
     const MESSAGES: usize = 40;
     let pace = Arc::new(Pace { most: AtomicUsize::new(10), ..Pace::default() });
     let (chain, mut worker) = (chain(&pace, Duration::from_millis(20)).pin(), Worker::default());
@@ -209,19 +210,20 @@ fn a_turn_ends_within_a_batch_and_the_next_goes_on_there() {
     while outcomes.len() < MESSAGES {
         let first = u32::try_from(outcomes.len()).unwrap();
         let Judgement::Judged(some) = worker.judge_turn(&chain, &messages, first) else {
-            panic!("it pauses")
+            panic!("unexpected pause")
         };
-        assert!(!some.is_empty(), "a turn without a verdict");
+        assert!(!some.is_empty(), "a time slice produced no verdict");
         outcomes.extend(some);
         turns += 1;
     }
     assert_eq!(outcomes, verdicts(MESSAGES));
-    assert!(turns > 1, "800 ms were one turn");
+    assert!(turns > 1, "800 ms of work ran in a single time slice");
 }
 
-/// The same witness would be heard after each rest, and a backlog be acknowledged a few messages at a time.
+/// Otherwise the same probe message would succeed after each backoff, and the backlog would be discarded a
+/// few messages at a time.
 #[test]
-fn nothing_is_discarded_on_the_word_of_a_witness() {
+fn successful_probe_does_not_enable_discarding() {
     let pace = Arc::<Pace>::default();
     let (chain, mut worker) = (chain(&pace, Duration::ZERO), Worker::default());
     let pinned = chain.pin();
@@ -242,7 +244,7 @@ fn nothing_is_discarded_on_the_word_of_a_witness() {
 }
 
 #[test]
-fn one_message_that_uses_up_a_turn_is_not_everything() {
+fn one_message_exhausting_budget_does_not_open_breaker() {
     let chain = chain(&Arc::default(), Duration::ZERO);
     let pinned = chain.pin();
     let mut view = pinned.view();
@@ -251,9 +253,9 @@ fn one_message_that_uses_up_a_turn_is_not_everything() {
     assert!(matches!(&judged, Judgement::Judged(all) if all.len() == 1), "{judged:?}");
 }
 
-/// As after a restart, when they are all that there is: they are to come to the end of their tries.
+/// After a restart, withheld messages may be the only ones. They must be able to use up their attempts.
 #[test]
-fn a_few_bad_messages_tried_again_and_again_pause_nothing() {
+fn retrying_few_poison_messages_does_not_pause() {
     let (chain, mut worker) = (chain(&Arc::default(), Duration::ZERO), Worker::default());
     let mut view = chain.pin().view();
     view.append(4);

@@ -1,4 +1,5 @@
-//! Asking a candidate: on instances of its own, counted nowhere, until it has broken too often.
+//! Candidate evaluation: calls a candidate on its own instances, without updating metrics, and stops it if it
+//! fails too often.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,27 +11,28 @@ use super::Viewable;
 use crate::judge::Answer;
 use crate::workers::Worker;
 
-/// How long the messages of a batch that broke are judged one by one. What is left is not reached.
+/// Time allowed for evaluating the messages of a failed batch individually. The remaining messages are not
+/// evaluated.
 const ONE_BY_ONE: Duration = Duration::from_millis(500);
 
-/// After so many messages a candidate is looked at …
+/// Number of messages after which a candidate's failure rate is checked.
 const LOOKED_AT: usize = 100;
 
-/// Asks one candidate.
+/// Evaluates messages with one candidate.
 pub(super) struct Asker {
     candidate: Arc<Candidate>,
     worker: Worker,
-    /// Messages since the last look, and those of them without a verdict.
+    /// Messages since the last check, and how many of them got no verdict.
     asked: usize,
     failed: usize,
-    /// Why it is to be stopped.
+    /// Set if the candidate must be stopped.
     stops: Option<String>,
 }
 
-/// What a candidate made of some rows: an answer for each.
+/// A candidate's results, one per row.
 pub(super) struct Answered {
     pub(super) answers: Vec<Answer>,
-    /// How long that took, if it was asked at all.
+    /// The evaluation time, or `None` if the candidate was not called.
     pub(super) took: Option<Duration>,
 }
 
@@ -45,7 +47,7 @@ impl Asker {
         Self { candidate, worker: Worker::aside(ONE_BY_ONE), asked: 0, failed: 0, stops: None }
     }
 
-    /// Opens messages and asks about these rows of them.
+    /// Decodes the messages and evaluates the given rows.
     pub(super) fn ask(&mut self, config: Option<&Value>, messages: &dyn Viewable, rows: &[u32]) -> Answered {
         let configured = match self.candidate.configured(config) {
             Ok(configured) => configured,
@@ -62,12 +64,12 @@ impl Asker {
         });
         match (opened, answered) {
             (Ok(()), Some(answered)) => answered,
-            // What was opened once and is not now is not the candidate's fault.
+            // The messages were decoded before, so a decoding failure now is not the candidate's fault.
             _ => Answered::unreached(rows),
         }
     }
 
-    /// Asks about rows of a view, which has the fields that the candidate reads.
+    /// Evaluates rows of a view that contains the fields that the candidate reads.
     pub(super) fn ask_view(
         &mut self,
         configured: &Arc<Configured>,
@@ -82,7 +84,8 @@ impl Asker {
         Answered { answers, took: Some(took) }
     }
 
-    /// … and is to be stopped if it has given no verdict on more than half of them.
+    /// Counts the results, and marks the candidate for stopping if more than half since the last check had no
+    /// verdict.
     fn look(&mut self, answers: &[Answer]) {
         self.asked += answers.len();
         self.failed += answers.iter().filter(|answer| !answer.is_verdict()).count();
@@ -92,13 +95,13 @@ impl Asker {
         let (asked, failed) = (std::mem::take(&mut self.asked), std::mem::take(&mut self.failed));
         if failed * 2 > asked {
             let last = answers.iter().rev().find_map(Answer::broke);
-            let last = last.map_or_else(String::new, |broke| format!("; the last time: {broke}"));
-            self.stops = Some(format!("it gave no verdict on {failed} of {asked} messages{last}"));
+            let last = last.map_or_else(String::new, |broke| format!("; last failure: {broke}"));
+            self.stops = Some(format!("the candidate returned no verdict for {failed} of {asked} messages{last}"));
         }
     }
 
-    /// Stops the candidate if it is to be: once what it said last is in the comparison, so that nobody finds it stopped
-    /// for less than that shows.
+    /// Stops the candidate if it is marked. Call this after adding its results to the comparison, so that the
+    /// comparison shows the failures that stopped it.
     pub(super) fn stop_if_due(&mut self) {
         if let Some(reason) = self.stops.take() {
             self.candidate.stop(reason);

@@ -1,4 +1,5 @@
-//! What two versions said of the same messages: counted, and the last differences by name.
+//! Comparison of two versions' verdicts on the same messages: counters, and the latest differences with their
+//! message IDs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,128 +11,128 @@ use super::Place;
 use super::costs::Costs;
 use crate::judge::Answer;
 
-/// How many differences are kept by name, the last ones.
+/// Number of latest differences that are retained with their message IDs.
 const DIFFERENCES: usize = 100;
 
-/// The longest reason that is kept, in bytes.
+/// Maximum length of a retained failure reason, in bytes.
 const MAX_REASON: usize = 512;
 
-/// What a version said of a message.
+/// One version's result for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// It may be delivered.
+    /// The message may be delivered.
     Accept,
-    /// It is acknowledged for good.
+    /// The message is filtered out and acknowledged.
     Reject,
-    /// It is to be asked again, after so many milliseconds.
+    /// The message is evaluated again after this many milliseconds.
     Reschedule(u64),
-    /// It broke on the message, judged alone.
+    /// The version failed on this message individually.
     Broke,
 }
 
-/// How a candidate compares with the version in force, over the same messages.
+/// Comparison of a candidate with the active version on the same messages.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Diff {
-    /// Their class.
+    /// The class of both versions.
     pub class: ClassName,
-    /// The version in force.
+    /// The active version.
     pub in_force: Contender,
     /// The candidate.
     pub candidate: Contender,
-    /// `judging`, or why the candidate is not: `stopped: …`.
+    /// `judging` while the candidate runs, or `stopped: …` with the reason.
     pub state: String,
-    /// Since when they are compared, in milliseconds since 1970.
+    /// Start of the comparison, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// Messages that both judged. A message that is judged again, for another subscription or at another time,
-    /// counts again.
+    /// Messages that both versions evaluated. A message counts again each time it is re-evaluated, including
+    /// for another subscription.
     pub messages: u64,
-    /// Those of them of which both said the same.
+    /// Messages for which both versions returned the same result.
     pub agreements: u64,
-    /// What else was said, and of how many.
+    /// Counts of differing results, by pair of results.
     pub differences: Vec<Differing>,
-    /// How the candidate broke: kinds that never happened are left out.
+    /// The candidate's failures by kind. Kinds that never occurred are omitted.
     pub failures: Vec<FailureKind>,
-    /// Messages that the version in force judged and the candidate did not, to keep within its share.
+    /// Messages that the active version evaluated and the candidate skipped to stay within its CPU budget.
     pub skipped: u64,
-    /// Messages that the candidate was given and did not reach: others broke it and took the time, or they
-    /// could not be opened again.
+    /// Messages that the candidate received but did not evaluate, because failures on other messages used up
+    /// the time or they could not be decoded again.
     pub unreached: u64,
-    /// What a message cost the version in force, in nanoseconds of the clock.
+    /// The active version's cost per message, in wall-clock nanoseconds.
     pub in_force_cost: Cost,
-    /// What it cost the candidate, which stands back where the processors are busy.
+    /// The candidate's cost per message. The candidate runs at a lower priority.
     pub candidate_cost: Cost,
-    /// The last differences, the oldest first.
+    /// The latest differences, oldest first.
     pub last: Vec<Difference>,
 }
 
-/// One of the two that are compared.
+/// One of the two compared versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Contender {
-    /// What it says of its own version.
+    /// The version that the extension declares.
     pub version: String,
-    /// SHA-256 of its bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
 }
 
-/// What the two said differently, and of how many messages.
+/// A pair of differing results and its message count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Differing {
-    /// What the version in force said: `accept`, `reject`, `reschedule` or `broke`.
+    /// The active version's result: `accept`, `reject`, `reschedule` or `broke`.
     pub in_force: String,
-    /// What the candidate said. The same, if both reschedule, with another delay.
+    /// The candidate's result. Both are `reschedule` if only the delays differ.
     pub candidate: String,
-    /// Of so many messages.
+    /// Number of messages with this pair of results.
     pub messages: u64,
 }
 
-/// One way in which a candidate broke.
+/// A candidate's failures of one kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct FailureKind {
     /// `error`, `trap`, `panic`, `deadline`, `memory` or `bad-answer`.
     pub kind: String,
-    /// Messages that it broke on so, judged alone.
+    /// Number of messages that failed individually with this kind.
     pub messages: u64,
-    /// What it said the last time.
+    /// The reason of the latest failure.
     pub last_reason: String,
 }
 
-/// What a message costs, in nanoseconds.
+/// Cost per message, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Cost {
     /// The mean.
     pub mean_ns: u64,
-    /// An estimate of what 99 in a hundred did not exceed, each taken as the mean of its batch.
+    /// Estimated 99th percentile. Each message is counted at the mean cost of its batch.
     pub p99_ns: u64,
 }
 
-/// A message of which the two said something else.
+/// A message for which the two versions returned different results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Difference {
-    /// When that was found, in milliseconds since 1970.
+    /// When the difference was found, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// The topic, partition and all.
+    /// The topic name, including the partition.
     pub topic: String,
-    /// The subscription that it was judged for, if it was for one.
+    /// The subscription that the message was evaluated for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscription: Option<String>,
-    /// Its id, as clients write it: `ledger:entry:partition`, and the index in its batch if it is in one.
+    /// The message ID in client format: `ledger:entry:partition`, plus the batch index for a batched message.
     pub id: String,
-    /// What the version in force said: `reschedule in 50 ms`, for instance.
+    /// The active version's result, such as `reschedule in 50 ms`.
     pub in_force: String,
-    /// What the candidate said.
+    /// The candidate's result.
     pub candidate: String,
-    /// How the candidate broke, if it did.
+    /// The failure reason, if the candidate failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// All that was seen of two versions so far.
+/// Accumulated comparison of two versions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Comparison {
     messages: u64,
@@ -145,7 +146,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// What a batch of so many messages took.
+    /// Records the evaluation times of one batch.
     pub(super) fn cost(&mut self, messages: usize, in_force: Duration, candidate: Option<Duration>) {
         if let Some(candidate) = candidate {
             self.in_force.add(messages, in_force);
@@ -153,7 +154,7 @@ impl Comparison {
         }
     }
 
-    /// Takes up what the two said of one message; gives back the difference, if there is one.
+    /// Records both results for one message. Returns the difference, if any.
     pub(super) fn compare(
         &mut self,
         in_force: Said,
@@ -187,7 +188,7 @@ impl Comparison {
         self.last.back()
     }
 
-    /// The version in force was too slow to reach a message: there is nothing to compare.
+    /// Records a message that the active version did not evaluate in time, so there is nothing to compare.
     pub(super) fn not_said(&mut self) {
         self.unreached += 1;
     }
@@ -256,7 +257,7 @@ impl std::fmt::Display for Said {
 }
 
 fn millis(time: SystemTime) -> u64 {
-    // A clock before 1970 is a clock that was never set: zero says so.
+    // A time before 1970 means that the clock is not set, and is reported as zero.
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

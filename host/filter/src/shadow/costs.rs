@@ -1,8 +1,8 @@
-//! What a message costs, in nanoseconds: a mean, and an estimate of what all but one in a hundred do not exceed.
+//! Histogram of per-message costs in nanoseconds, with the mean and estimated percentiles.
 
 use std::time::Duration;
 
-/// The upper bounds of the buckets, in nanoseconds; what costs more is counted beyond.
+/// Upper bounds of the buckets, in nanoseconds. Higher costs go to an overflow bucket.
 const BOUNDS: [u64; 28] = [
     5,
     10,
@@ -34,7 +34,7 @@ const BOUNDS: [u64; 28] = [
     5_000_000_000,
 ];
 
-/// The costs of messages, each of a batch counted as that batch's mean.
+/// Cost histogram. Each message is counted at the mean cost of its batch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Costs {
     messages: u64,
@@ -43,7 +43,7 @@ pub(super) struct Costs {
 }
 
 impl Costs {
-    /// A batch of so many messages took this time.
+    /// Records the duration of a batch.
     pub(super) fn add(&mut self, messages: usize, time: Duration) {
         if messages == 0 {
             return;
@@ -55,13 +55,13 @@ impl Costs {
         self.nanos += time.as_nanos();
     }
 
-    /// The mean; zero of none.
+    /// Returns the mean, or zero if there are no messages.
     pub(super) fn mean(&self) -> u64 {
         let mean = self.nanos.checked_div(u128::from(self.messages)).unwrap_or(0);
         u64::try_from(mean).unwrap_or(u64::MAX)
     }
 
-    /// What so many of a hundred messages did not exceed, as if those of a bucket were spread evenly over it.
+    /// Estimates a percentile by linear interpolation within its bucket.
     pub(super) fn percentile(&self, percent: u64) -> u64 {
         let rank = (self.messages * percent).div_ceil(100);
         let (mut below, mut from) = (0, 0);
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_weigh_and_not_batches() {
+    fn costs_are_weighted_by_message_count() {
         let mut costs = Costs::default();
         assert_eq!((costs.mean(), costs.percentile(99)), (0, 0));
         costs.add(0, Duration::from_secs(1));

@@ -1,20 +1,20 @@
-//! A share of one processor: who spends time waits, or leaves things out, until its share has caught up.
+//! CPU throttle: a thread that exceeds its share of one CPU waits or skips work until its budget recovers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a share may be saved up by who does not use it: what comes in a rush is then judged all the same.
+/// Period over which unused budget accumulates, so that a burst can still be evaluated.
 const SAVED: Duration = Duration::from_secs(2);
 
-/// All of a processor, in millionths.
+/// One whole CPU, in millionths.
 const WHOLE: u32 = 1_000_000;
 
-/// The share of one thread. Read by many, spent by one.
+/// The CPU budget of one thread. Any thread may read it, but only one spends it.
 pub(crate) struct Pace {
-    /// In millionths.
+    /// The share of one CPU, in millionths.
     share: u32,
     began: Instant,
-    /// Up to when the share is spent, in nanoseconds after `began`.
+    /// The time until which the budget is spent, in nanoseconds after `start`.
     spent: AtomicU64,
 }
 
@@ -23,17 +23,17 @@ impl Pace {
         Self { share, began: Instant::now(), spent: AtomicU64::new(0) }
     }
 
-    /// Whether there is nothing left at this moment.
+    /// Returns whether the budget is currently used up.
     pub(crate) fn is_spent(&self) -> bool {
         !self.left_at(self.began.elapsed()).is_zero()
     }
 
-    /// How long to wait until there is something left.
+    /// Returns the time until budget is available again.
     pub(crate) fn wait(&self) -> Duration {
         self.left_at(self.began.elapsed())
     }
 
-    /// Takes time from the share, of which each of `among` has an equal part.
+    /// Charges CPU time to the budget, which is divided equally among `sharers` threads.
     pub(crate) fn spend(&self, time: Duration, among: usize) {
         self.spend_at(self.began.elapsed(), time, among);
     }
@@ -41,7 +41,7 @@ impl Pace {
     fn left_at(&self, now: Duration) -> Duration {
         match self.share {
             0 => Duration::MAX,
-            // Whoever has all of it is bounded by being one thread.
+            // A single thread cannot exceed a whole CPU.
             WHOLE.. => Duration::ZERO,
             _ => Duration::from_nanos(self.spent.load(Ordering::Relaxed)).saturating_sub(now),
         }
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenth_is_a_tenth_in_the_long_run() {
+    fn long_run_usage_matches_share() {
         let pace = Pace::new(100_000);
         let (mut now, mut spent) = (Duration::ZERO, Duration::ZERO);
         while now < ms(100_000) {
@@ -82,11 +82,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_saved_goes_first() {
+    fn accumulated_budget_allows_burst() {
         let pace = Pace::new(100_000);
         let mut now = ms(60_000);
         for _ in 0..20 {
-            assert_eq!(pace.left_at(now), Duration::ZERO, "two seconds' share is 200 ms");
+            assert_eq!(pace.left_at(now), Duration::ZERO, "10 % of two seconds is 200 ms");
             now += ms(10);
             pace.spend_at(now, ms(10), 1);
         }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn many_have_each_its_part_and_nothing_is_nothing() {
+    fn divided_zero_and_full_shares() {
         let pace = Pace::new(500_000);
         pace.spend_at(ms(0), ms(10), 4);
         assert_eq!(pace.left_at(ms(0)), ms(80));

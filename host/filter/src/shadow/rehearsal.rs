@@ -1,5 +1,5 @@
-//! A candidate and the version in force over messages that are stored: nothing is delivered, acknowledged or
-//! counted. Whoever reads the messages says how fast, and when it is enough.
+//! Replay: compares a candidate with the active version on stored messages. Nothing is delivered,
+//! acknowledged or counted. The caller reads the messages, and controls the rate and the end of the replay.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use super::{NICE, Pace, Viewable};
 use crate::chain::union;
 use crate::workers::Worker;
 
-/// How long messages on which the version in force broke are judged one by one.
+/// Time allowed for evaluating messages individually after the active version fails on a batch.
 const ONE_BY_ONE: Duration = Duration::from_millis(500);
 
-/// A comparison over stored messages. Blocks: for a thread of its own.
+/// A comparison over stored messages. Its methods block, so run it on a dedicated thread.
 pub struct Rehearsal {
     candidate: Arc<Candidate>,
     asker: Asker,
@@ -25,20 +25,21 @@ pub struct Rehearsal {
     worker: Worker,
     in_force: Arc<Configured>,
     told_as: Contender,
-    /// What both read.
+    /// The union of the fields that both versions read.
     fields: Arc<[Field]>,
     seen: Comparison,
     pace: Pace,
-    /// The CPU time of its thread after the last batch.
+    /// The thread's CPU time after the last batch.
     cpu_time: Duration,
 }
 
 impl Rehearsal {
-    /// Of a candidate with what is in force of its class, both with this configuration or, without one, the
-    /// one that they have or would have. `share` is what it may have of one processor, in millionths.
+    /// Creates a replay that compares a candidate with the active version of its class. Both use `config` or,
+    /// if it is `None`, the configuration that each has or would have when active. `cpu_ppm` is the CPU
+    /// budget, in millionths of one CPU.
     ///
     /// # Errors
-    /// A sentence, when one of them cannot be called.
+    /// An error message if either version cannot be called.
     pub fn new(
         extensions: &Extensions,
         candidate: Arc<Candidate>,
@@ -50,7 +51,7 @@ impl Rehearsal {
         let in_force =
             extensions.configured(class, Kind::Filter, config).map_err(|error| error.to_string())?;
         let beside =
-            aside(|| candidate.configured(config)).map_err(|reason| format!("the candidate: {reason}"))?;
+            aside(|| candidate.configured(config)).map_err(|reason| format!("cannot configure the candidate: {reason}"))?;
         let fields = union([&in_force, &beside].into_iter().map(|filter| &**filter.reads()));
         Ok(Self {
             asker: Asker::new(Arc::clone(&candidate)),
@@ -66,18 +67,18 @@ impl Rehearsal {
         })
     }
 
-    /// Has the calling thread stand back where the processors are busy.
+    /// Lowers the priority of the calling thread.
     pub fn stand_back() {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
-            tracing::warn!(%error, "a replay does not stand back");
+            tracing::warn!(%error, "failed to lower the priority of the replay thread");
         }
     }
 
-    /// Judges the first `rows` of these messages by both; gives back where they differ. The CPU time that reading
-    /// took, since `began`, counts as spent.
+    /// Evaluates the first `rows` messages with both versions and returns the differences. The CPU time spent
+    /// on reading since `start` is also charged to the budget.
     ///
     /// # Errors
-    /// When the messages cannot be opened.
+    /// If the messages cannot be decoded.
     pub fn judge(
         &mut self,
         messages: &dyn Viewable,
@@ -105,17 +106,17 @@ impl Rehearsal {
         judged.map(|()| differences)
     }
 
-    /// How long to wait before more is read.
+    /// Returns how long to wait before reading more messages.
     pub fn pause(&self) -> Duration {
         self.pace.wait()
     }
 
-    /// Why the candidate was stopped, if it was.
+    /// Returns the reason that the candidate was stopped, if it was.
     pub fn stopped(&self) -> Option<&str> {
         self.candidate.stopped()
     }
 
-    /// How the two compare so far.
+    /// Returns the comparison so far.
     pub fn diff(&self) -> Diff {
         self.seen.clone().told(self.told_as.clone(), &self.candidate, 0)
     }

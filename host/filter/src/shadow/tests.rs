@@ -1,4 +1,4 @@
-//! Candidates beside what is in force: what they say is compared, and nothing else comes of it.
+//! Shadow mode tests: a candidate's verdicts are compared with the active version's and have no other effect.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
@@ -13,10 +13,10 @@ use crate::bindings::Bindings;
 use crate::chain::{Judgement, Outcome, Pinned};
 use crate::workers::Worker;
 
-/// Far more than anything here takes.
+/// Far longer than any of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a version makes of a number, which it reads from the message: a letter of its own for each.
+/// A scripted version's action for one message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Act {
     Accept,
@@ -27,7 +27,7 @@ enum Act {
 }
 use Act::{Accept, Error, Later, Reject, Trap};
 
-/// Says of the message with number n what stands there, or accepts it.
+/// Applies the action at the index given by the message's sequence number, and accepts if there is none.
 struct Scripted(Arc<Vec<Act>>);
 
 impl MessageFilter for Scripted {
@@ -38,7 +38,7 @@ impl MessageFilter for Scripted {
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), Broke> {
         for row in rows {
-            let Cell::Number(n) = messages.cell(*row, 0) else { panic!("the number is read") };
+            let Cell::Number(n) = messages.cell(*row, 0) else { panic!("the view has no sequence number") };
             verdicts.push(match self.0.get(usize::try_from(n).unwrap()) {
                 None | Some(Accept) => Verdict::Accept,
                 Some(Reject) => Verdict::Reject,
@@ -61,7 +61,7 @@ fn builtin(version: &str, acts: Vec<Act>) -> Builtin {
     Builtin::filter(class(), vec![Field::SequenceId], new).with_version(version)
 }
 
-/// Messages with numbers, in one entry.
+/// One entry of numbered messages.
 struct Numbers {
     numbers: Vec<i64>,
     opens: AtomicBool,
@@ -74,7 +74,7 @@ impl Viewable for Numbers {
 
     fn view(&self, fields: &Arc<[Field]>, judge: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
         if !self.opens.load(Ordering::Relaxed) {
-            return Err("it is sealed".to_owned());
+            return Err("cannot decode".to_owned());
         }
         let mut messages = Messages::new(Arc::clone(fields));
         self.numbers.iter().for_each(|n| fill(messages.row(), *n));
@@ -99,7 +99,7 @@ struct Setting {
 }
 
 impl Setting {
-    /// With this share for candidates; the candidate is put beside by the test.
+    /// Creates a fixture with the given CPU budget for candidates. The test adds the candidate.
     fn new(acts: Vec<Act>, share: u32, on_failure: OnFailure) -> Self {
         let extensions = Extensions::with_builtins(vec![builtin("1", acts)]);
         let bindings = Bindings::with_shadows(Shadows::new(Arc::clone(&extensions), share));
@@ -124,7 +124,7 @@ impl Setting {
         self.bindings.chain(&TopicName::new("t").unwrap(), "s").unwrap().pin()
     }
 
-    /// Judges messages with these numbers, and offers them as a broker does.
+    /// Evaluates messages with these numbers and offers them to the candidate, as the broker does.
     fn judge(&mut self, numbers: impl IntoIterator<Item = i64>) -> Vec<Outcome> {
         let numbers = Numbers { numbers: numbers.into_iter().collect(), opens: AtomicBool::new(true) };
         self.judge_these(Arc::new(numbers))
@@ -144,16 +144,16 @@ impl Setting {
         }
     }
 
-    /// How the two compare once this holds.
+    /// Waits until the comparison satisfies `condition`, and returns it.
     #[track_caller]
     fn diff(&self, holds: impl Fn(&Diff) -> bool) -> Diff {
         let until = Instant::now() + PATIENCE;
         loop {
-            let diff = self.bindings.shadows().diff(&class()).expect("there is a candidate");
+            let diff = self.bindings.shadows().diff(&class()).expect("the class has a candidate");
             if holds(&diff) {
                 return diff;
             }
-            assert!(Instant::now() < until, "it never came to that: {diff:#?}");
+            assert!(Instant::now() < until, "timed out waiting for the comparison: {diff:#?}");
             std::thread::yield_now();
         }
     }
@@ -164,7 +164,7 @@ fn differing(in_force: &str, candidate: &str, messages: u64) -> Differing {
 }
 
 #[test]
-fn agreements_and_differences_are_told_by_name() {
+fn diff_reports_agreements_and_differences() {
     let acts = vec![Accept, Accept, Reject, Later(5), Later(5), Error, Accept];
     let beside = vec![Accept, Reject, Reject, Later(5), Later(9), Error, Later(1)];
     let mut setting = Setting::beside(acts, beside);
@@ -195,7 +195,7 @@ fn agreements_and_differences_are_told_by_name() {
 }
 
 #[test]
-fn a_poison_of_the_candidate_is_named_and_the_rest_is_compared() {
+fn candidate_failure_is_reported_and_other_messages_are_compared() {
     let mut beside = vec![Accept; 200];
     (beside[7], beside[131]) = (Trap, Reject);
     let mut setting = Setting::beside(vec![], beside);
@@ -207,25 +207,25 @@ fn a_poison_of_the_candidate_is_named_and_the_rest_is_compared() {
     assert_eq!(diff.failures, [failure]);
     assert_eq!((diff.last[0].id.as_str(), diff.last[0].reason.as_deref()), ("7", Some("trap: boom")));
     let counts = setting.extensions.info(&class()).unwrap().counts;
-    assert_eq!((counts.messages, counts.broke, counts.calls), (200, 0, 1), "nothing is counted of it");
+    assert_eq!((counts.messages, counts.broke, counts.calls), (200, 0, 1), "candidate calls do not affect the metrics");
 }
 
 #[test]
-fn one_that_breaks_on_everything_stops_and_says_so() {
+fn candidate_failing_on_every_message_is_stopped() {
     let mut setting = Setting::beside(vec![], vec![Trap; 400]);
     for first in (0..400).step_by(50) {
         let outcomes = setting.judge(first..first + 50);
         assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Accept));
     }
     let diff = setting.diff(|diff| diff.state != "judging");
-    assert_eq!(diff.state, "stopped: it gave no verdict on 100 of 100 messages; the last time: trap: boom");
+    assert_eq!(diff.state, "stopped: the candidate returned no verdict for 100 of 100 messages; last failure: trap: boom");
     assert_eq!(diff.messages, 100);
-    assert!(setting.bindings.shadows().beside(&class(), None).is_none(), "it is asked nothing more");
+    assert!(setting.bindings.shadows().beside(&class(), None).is_none(), "a stopped candidate is not called");
     setting.judge(0..10);
     assert_eq!(setting.diff(|_| true).messages, 100);
 }
 
-/// Rejects all that comes if its configuration says so.
+/// Returns a filter that rejects every message if its configuration has `reject` set.
 fn configurable(version: &str) -> Builtin {
     let new = |config: &Value| {
         let act = if config["reject"] == json!(true) { Reject } else { Accept };
@@ -235,12 +235,12 @@ fn configurable(version: &str) -> Builtin {
 }
 
 #[test]
-fn it_has_the_configuration_that_it_would_be_in_force_with() {
+fn candidate_uses_the_configuration_it_would_have_when_active() {
     let mut setting = Setting::new(vec![], 1_000_000, OnFailure::Withhold);
     setting.extensions.put_builtin(configurable("1"));
     setting.extensions.put_built_in_candidate(configurable("2"));
     setting.judge(0..3);
-    assert_eq!(setting.diff(|diff| diff.messages == 3).agreements, 3, "that of the class");
+    assert_eq!(setting.diff(|diff| diff.messages == 3).agreements, 3, "class configuration");
     let binding = Binding {
         target: Target::Topic(TopicName::new("t").unwrap()),
         subscription: None,
@@ -250,11 +250,11 @@ fn it_has_the_configuration_that_it_would_be_in_force_with() {
     };
     setting.bindings.put(binding, []).unwrap();
     assert_eq!(setting.judge(0..3), vec![Outcome::Reject; 3]);
-    assert_eq!(setting.diff(|diff| diff.messages == 6).agreements, 6, "a binding's own");
+    assert_eq!(setting.diff(|diff| diff.messages == 6).agreements, 6, "binding configuration");
 }
 
 #[test]
-fn without_a_share_everything_is_counted_as_skipped() {
+fn zero_cpu_budget_skips_all_messages() {
     let mut setting = Setting::new(vec![], 0, OnFailure::Withhold);
     setting.extensions.put_built_in_candidate(builtin("2", vec![Reject; 10]));
     setting.judge(0..10);
@@ -263,7 +263,7 @@ fn without_a_share_everything_is_counted_as_skipped() {
 }
 
 #[test]
-fn one_that_hangs_holds_nobody_up() {
+fn hung_candidate_does_not_block_delivery() {
     struct Hangs(Receiver<()>);
     impl MessageFilter for Hangs {
         fn judge(
@@ -272,7 +272,7 @@ fn one_that_hangs_holds_nobody_up() {
             rows: &[u32],
             verdicts: &mut Vec<Verdict>,
         ) -> Result<(), Broke> {
-            // Until the test lets it go.
+            // Blocks until the test releases it.
             let _released = self.0.recv();
             verdicts.extend(rows.iter().map(|_| Verdict::Accept));
             Ok(())
@@ -286,7 +286,7 @@ fn one_that_hangs_holds_nobody_up() {
     for _ in 0..BATCHES {
         assert_eq!(setting.judge(0..3), vec![Outcome::Accept; 3]);
     }
-    // One is in its hands, as many as may wait do.
+    // One batch is being evaluated and the queue is full.
     let diff = setting.diff(|diff| diff.skipped >= (BATCHES - MAX_WAITING as u64 - 1) * 3);
     assert!(diff.skipped <= (BATCHES - MAX_WAITING as u64) * 3, "{diff:?}");
     drop(release);
@@ -295,14 +295,14 @@ fn one_that_hangs_holds_nobody_up() {
 }
 
 #[test]
-fn what_waits_is_bounded_by_its_bytes() {
+fn queue_is_bounded_by_bytes() {
     struct Large;
     impl Viewable for Large {
         fn bytes(&self) -> usize {
             MAX_WAITING_BYTES
         }
         fn view(&self, _: &Arc<[Field]>, _: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
-            Err("nobody opens it".to_owned())
+            Err("cannot decode".to_owned())
         }
         fn place(&self, _: u32) -> Place {
             unreachable!()
@@ -315,20 +315,20 @@ fn what_waits_is_bounded_by_its_bytes() {
     assert!(beside.asked(said(), Duration::ZERO).is_none());
     assert_eq!(setting.diff(|_| true).skipped, 4);
     beside.shadow.waiting_bytes.fetch_sub(MAX_WAITING_BYTES, Ordering::Relaxed);
-    let asked = beside.asked(said(), Duration::ZERO).expect("there is room again");
+    let asked = beside.asked(said(), Duration::ZERO).expect("the queue has capacity again");
     let large: Arc<dyn Viewable + Send + Sync> = Arc::new(Large);
     asked.offer(&large);
-    assert_eq!(setting.diff(|diff| diff.unreached == 4).messages, 0, "what cannot be opened is not reached");
+    assert_eq!(setting.diff(|diff| diff.unreached == 4).messages, 0, "undecodable messages count as not evaluated");
 }
 
 #[test]
-fn another_version_or_candidate_is_compared_anew() {
+fn new_candidate_resets_comparison() {
     let mut setting = Setting::beside(vec![], vec![Reject; 10]);
     setting.judge(0..10);
     setting.diff(|diff| diff.messages == 10);
     let shadow = setting.bindings.shadows().beside(&class(), None).unwrap().shadow;
     setting.extensions.put_built_in_candidate(builtin("3", vec![Accept; 10]));
-    assert!(shadow.ended.load(Ordering::Relaxed), "the thread of the one before ends");
+    assert!(shadow.ended.load(Ordering::Relaxed), "the previous candidate's thread ends");
     assert_eq!(setting.diff(|_| true).messages, 0);
     setting.judge(0..10);
     let diff = setting.diff(|diff| diff.messages == 10);
@@ -338,7 +338,7 @@ fn another_version_or_candidate_is_compared_anew() {
 }
 
 #[test]
-fn a_rehearsal_is_a_plain_computation() {
+fn replay_compares_stored_messages() {
     let acts = vec![Accept, Reject, Later(3), Error, Trap, Accept, Accept];
     let beside = vec![Accept, Accept, Later(3), Accept, Trap, Trap, Reject];
     let setting = Setting::beside(acts, beside);
@@ -349,11 +349,11 @@ fn a_rehearsal_is_a_plain_computation() {
     let ids: Vec<_> = differences.iter().map(|difference| difference.id.as_str()).collect();
     assert_eq!(ids, ["1", "3", "5", "6"]);
     let diff = rehearsal.diff();
-    assert_eq!((diff.messages, diff.agreements), (7, 3), "what lies beyond was not asked for");
+    assert_eq!((diff.messages, diff.agreements), (7, 3), "rows beyond the limit are not evaluated");
     let counts = setting.extensions.info(&class()).unwrap().counts;
-    assert_eq!((counts.calls, counts.messages), (0, 0), "nothing is counted where versions in force are");
+    assert_eq!((counts.calls, counts.messages), (0, 0), "a replay does not affect the active version's metrics");
     numbers.opens.store(false, Ordering::Relaxed);
-    assert_eq!(rehearsal.judge(&numbers, 7, Instant::now()).unwrap_err(), "it is sealed");
+    assert_eq!(rehearsal.judge(&numbers, 7, Instant::now()).unwrap_err(), "cannot decode");
 }
 
 fn act() -> impl Strategy<Value = Act> {
@@ -378,15 +378,15 @@ fn word(act: Act) -> &'static str {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever two versions say and however messages are batched: what is in force decides as it does alone,
-    /// and what is told of the candidate is what comparing them one by one gives.
+    /// For any verdicts and batch boundaries, the active version decides as it would without a candidate, and
+    /// the diff equals a message-by-message comparison.
     #[test]
-    fn shadows_change_nothing_and_compare_as_a_plain_loop(
+    fn shadow_has_no_effect_and_matches_reference_comparison(
         acts in proptest::collection::vec((act(), act()), 1..60),
         batches in proptest::collection::vec(1..20usize, 1..60),
     ) {
         let (in_force, beside): (Vec<Act>, Vec<Act>) = acts.iter().copied().unzip();
-        // While it breaks on everything, a filter with this policy is not left alone.
+        // With this policy, a filter that fails on every message does not pause delivery.
         let mut alone = Setting::new(in_force.clone(), 1_000_000, OnFailure::Deliver);
         let mut both = Setting::new(in_force, 1_000_000, OnFailure::Deliver);
         both.extensions.put_built_in_candidate(builtin("2", beside));

@@ -1,29 +1,29 @@
-//! What an expression is, and evaluating it for one message, without allocating anything.
+//! The SQL92 syntax tree and its allocation-free evaluation.
 
 use std::cmp::Ordering;
 
 use super::value::{Incomparable, Value};
 
-/// An expression, or a part of one. Properties are numbers: their places among those that it names.
+/// An expression node. Properties are indexes into the expression's property list.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expression {
     Constant(Constant),
-    /// A property, as a value.
+    /// A property used as a value.
     Property(usize),
-    /// A property, where true or false is expected: a text is neither, and counts as false.
+    /// A property used as a condition. A string is not a boolean, so it counts as false.
     Flag(usize),
     Negated(Box<Self>),
     Not(Box<Self>),
     And(Vec<Self>),
     Or(Vec<Self>),
-    /// `=`; `<>` is its `NOT`.
+    /// `=`. `<>` is represented as its negation.
     Equal(Box<[Self; 2]>),
     /// `<`, `<=`, `>`, `>=`.
     Order(Comparison, Box<[Self; 2]>),
     IsNull(Box<Self>),
-    /// A property, and texts in ascending order. `true`: none of them.
+    /// A property, the sorted list of strings, and whether the operator is `NOT IN`.
     In(usize, Box<[Box<str>]>, bool),
-    /// `true`: the opposite.
+    /// A substring test. The flag negates it.
     Search(Search, Box<Self>, Box<str>, bool),
 }
 
@@ -56,7 +56,7 @@ impl Comparison {
     }
 }
 
-/// Where a text is looked for in another.
+/// The position at which a substring must occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Search {
     Anywhere,
@@ -88,7 +88,8 @@ impl Constant {
 }
 
 impl Expression {
-    /// A property, and the text that it has wherever this is true; the longest such text, if there are several.
+    /// Returns a property and the value that it must have for the expression to be true. Picks the longest
+    /// value if there are several.
     pub(super) fn required(&self) -> Option<(usize, &str)> {
         match self {
             Self::Equal(operands) => match &**operands {
@@ -103,7 +104,7 @@ impl Expression {
         }
     }
 
-    /// True, false, or neither.
+    /// Evaluates the expression as a condition. `None` is NULL.
     pub(super) fn truth<'a>(
         &self,
         property: &impl Fn(usize) -> Option<&'a str>,
@@ -132,7 +133,7 @@ impl Expression {
             Self::Search(search, operand, wanted, negated) => {
                 let found = match operand.value(property)? {
                     Value::Text(text) if !wanted.is_empty() => search.finds(text, wanted) != *negated,
-                    // Neither the search nor its opposite holds of what is no text.
+                    // For a non-string operand, both the test and its negation are false.
                     _ => false,
                 };
                 Ok(Some(found))
@@ -141,7 +142,7 @@ impl Expression {
                 Constant::Bool(truth) => Some(*truth),
                 _ => None,
             }),
-            // The parser has refused those as conditions.
+            // The parser rejects these as conditions.
             Self::Property(_) | Self::Negated(_) => Ok(None),
         }
     }
@@ -160,7 +161,8 @@ impl Expression {
     }
 }
 
-/// AND and OR: the first operand that decides ends it, and one that is neither leaves it open.
+/// Evaluates AND or OR in three-valued logic. The first operand equal to `decisive` short-circuits. Otherwise
+/// a NULL operand makes the result NULL.
 fn all<'a>(
     operands: &[Expression],
     decides: bool,
@@ -177,17 +179,17 @@ fn all<'a>(
     Ok(truth)
 }
 
-/// `=`: NULL on the left leaves it open, NULL on the right makes it false, two are equal.
+/// Evaluates `=`. NULL on the left gives NULL, NULL on the right gives false, and two NULLs are equal.
 fn equal<'a>(
     operands: &[Expression; 2],
     property: &impl Fn(usize) -> Option<&'a str>,
 ) -> Result<Option<bool>, Incomparable> {
-    // By far the most common.
+    // Fast path for the most common case.
     if let [Expression::Property(place), Expression::Constant(Constant::Text(text))] = operands {
         return Ok(property(*place).map(|value| *value == **text));
     }
     let (left, right) = (operands[0].value(property)?, operands[1].value(property)?);
-    // Nobody asks which of them comes first.
+    // Equality of strings needs no ordering.
     if let (Value::Text(left), Value::Text(right)) = (left, right) {
         return Ok(Some(left == right));
     }

@@ -1,23 +1,23 @@
-//! Text to tokens, one at a time: what is never looked at is never refused.
+//! SQL92 lexer. Tokens are produced on demand, so text that the parser never reaches is never rejected.
 
 use super::parser::SyntaxError;
 
 /// A token.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token<'a> {
-    /// A word that the grammar has.
+    /// A reserved word.
     Keyword(Keyword),
     /// The name of a property.
     Name(&'a str),
-    /// A whole number, its digits alone.
+    /// An integer literal, without its suffix.
     Integer(&'a str),
-    /// A number with a point or an exponent.
+    /// A literal with a decimal point or an exponent.
     Decimal(&'a str),
-    /// A text, its quotes taken away.
+    /// A string literal, without its quotes.
     Text(String),
     /// An operator, a parenthesis, or a comma.
     Symbol(&'static str),
-    /// Nothing is left.
+    /// The end of the input.
     End,
 }
 
@@ -64,7 +64,7 @@ impl Keyword {
 
 impl std::fmt::Display for Token<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        /// So much of a long token is shown.
+        /// Number of characters of a token that are shown in an error.
         const SHOWN: usize = 40;
         let visible = |c: char| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c };
         let cut = |text: &str| text.chars().take(SHOWN).map(visible).collect::<String>();
@@ -72,14 +72,14 @@ impl std::fmt::Display for Token<'_> {
             Self::Keyword(keyword) => f.write_str(keyword.name()),
             Self::Name(name) => write!(f, "the name {}", cut(name)),
             Self::Integer(number) | Self::Decimal(number) => write!(f, "the number {}", cut(number)),
-            Self::Text(text) => write!(f, "the text '{}'", cut(text)),
+            Self::Text(text) => write!(f, "the string '{}'", cut(text)),
             Self::Symbol(symbol) => write!(f, "`{symbol}`"),
             Self::End => f.write_str("the end"),
         }
     }
 }
 
-/// The longest first, where one begins another.
+/// A symbol comes before any other that is a prefix of it.
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "+", "-", "(", ")", ","];
 
 pub(super) struct Lexer<'a> {
@@ -92,7 +92,7 @@ impl<'a> Lexer<'a> {
         Self { text, at: 0 }
     }
 
-    /// The next token, and where it begins.
+    /// Returns the next token and its byte offset.
     pub(super) fn next(&mut self) -> Result<(Token<'a>, usize), SyntaxError> {
         self.skip_space();
         let at = self.at;
@@ -114,10 +114,10 @@ impl<'a> Lexer<'a> {
         if length == 0 {
             let found = rest.chars().next().unwrap_or(char::REPLACEMENT_CHARACTER);
             let instead = match found {
-                '!' => "; <> is not equal",
-                '"' => "; texts stand in single quotes",
-                '&' => "; both is AND",
-                '|' => "; one of both is OR",
+                '!' => "; use <> for inequality",
+                '"' => "; use single quotes for strings",
+                '&' => "; use AND",
+                '|' => "; use OR",
                 _ => "",
             };
             let reason = format!("expected a name, a literal or an operator, found {found:?}{instead}");
@@ -128,7 +128,8 @@ impl<'a> Lexer<'a> {
         Ok((Keyword::of(word).map_or(Token::Name(word), Token::Keyword), at))
     }
 
-    /// Over white space and comments. A comment that does not end is none: its first characters are tokens.
+    /// Skips white space and comments. An unterminated comment is not skipped, so its opening characters
+    /// become tokens.
     fn skip_space(&mut self) {
         loop {
             let rest = &self.text[self.at..];
@@ -147,7 +148,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A text in quotes; two quotes within it are one.
+    /// Reads a quoted string. A doubled quote stands for one quote.
     fn quoted(&mut self) -> Result<Token<'a>, SyntaxError> {
         let start = self.at;
         let mut text = String::new();
@@ -155,7 +156,7 @@ impl<'a> Lexer<'a> {
         loop {
             let rest = &self.text[self.at..];
             let Some(end) = rest.find('\'') else {
-                let reason = "expected a quote at the end of this text, found the end".to_owned();
+                let reason = "expected a closing quote for this string, found the end".to_owned();
                 return Err(SyntaxError { at: start, reason });
             };
             text.push_str(&rest[..end]);
@@ -169,7 +170,7 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// A number at the start of `rest`, and how many bytes it takes.
+/// Reads a number at the start of `rest`. Returns the token and its length in bytes.
 fn number(rest: &str) -> Option<(Token<'_>, usize)> {
     let bytes = rest.as_bytes();
     let digits = |from: usize| bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -193,7 +194,7 @@ fn number(rest: &str) -> Option<(Token<'_>, usize)> {
         return None;
     }
     match exponent(whole) {
-        // `05` is 0 and then 5.
+        // `05` is the two tokens 0 and 5.
         0 if bytes[0] == b'0' => Some((Token::Integer("0"), 1)),
         0 => {
             let long = usize::from(matches!(bytes.get(whole), Some(b'l' | b'L')));

@@ -1,5 +1,5 @@
-//! Tokens to an expression, with RocketMQ's checks. From weak to strong: OR, AND, equality, order, sign and
-//! NOT: `NOT a = 3` is `(NOT a) = 3`.
+//! SQL92 parser, with RocketMQ's checks. Precedence from lowest to highest: OR, AND, equality, ordering, then
+//! sign and NOT. `NOT a = 3` therefore means `(NOT a) = 3`.
 
 use std::sync::Arc;
 
@@ -8,46 +8,46 @@ use super::lexer::{Keyword, Lexer, Token};
 use super::value::Value;
 use super::{MAX_DEPTH, MAX_PROPERTIES};
 
-/// What is wrong, and where: a position in bytes.
+/// A syntax error and its byte offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SyntaxError {
     pub(super) at: usize,
     pub(super) reason: String,
 }
 
-/// A part of an expression while it is read.
+/// A subexpression with the metadata needed during parsing.
 struct Part {
     expression: Expression,
-    /// Where it begins.
+    /// Byte offset of its start.
     at: usize,
-    /// How deep its parts lie in each other.
+    /// Its nesting depth.
     depth: usize,
-    /// It is a constant as it is written, without a sign: some checks look at those alone.
+    /// Whether it is an unsigned literal. Some checks apply only to those.
     literal: bool,
 }
 
 struct Parser<'a> {
     lexer: Lexer<'a>,
-    /// The token that is looked at, and where it begins.
+    /// The current token and its byte offset.
     token: Token<'a>,
     at: usize,
     properties: Vec<Arc<str>>,
-    /// How many parentheses, signs and NOTs are open.
+    /// Number of enclosing parentheses, signs and NOTs.
     open: usize,
 }
 
 type Parsed<T = Part> = Result<T, SyntaxError>;
 
-/// An expression as it was read.
+/// The result of parsing.
 pub(super) struct Whole {
     pub(super) expression: Expression,
-    /// Those that it names.
+    /// The properties that the expression refers to.
     pub(super) properties: Vec<Arc<str>>,
-    /// What follows it and is passed over, as an error.
+    /// An error that describes ignored tokens after the expression, if there are any.
     pub(super) passed_over: Option<SyntaxError>,
 }
 
-/// Reads a whole expression.
+/// Parses a complete expression.
 pub(super) fn parse(text: &str) -> Parsed<Whole> {
     let mut lexer = Lexer::new(text);
     let (token, at) = lexer.next()?;
@@ -57,7 +57,7 @@ pub(super) fn parse(text: &str) -> Parsed<Whole> {
     let passed_over = (parser.token != Token::End).then(|| {
         let mut error = parser.unexpected("an operator or the end");
         if matches!(parser.token, Token::Name(word) if word.eq_ignore_ascii_case("like")) {
-            error.reason += "; CONTAINS, STARTSWITH and ENDSWITH look for a text in another";
+            error.reason += "; use CONTAINS, STARTSWITH or ENDSWITH to match substrings";
         }
         error
     });
@@ -73,7 +73,7 @@ impl Parser<'_> {
         self.chain(Keyword::And, Self::equality, Expression::And)
     }
 
-    /// Operands of AND or of OR: in a row, so that a thousand lie no deeper than two.
+    /// Parses the operands of AND or OR into a flat list, so that their number does not increase the depth.
     fn chain(
         &mut self,
         keyword: Keyword,
@@ -141,7 +141,7 @@ impl Parser<'_> {
                 self.one_of(&left, negated)?
             } else if let Some(search) = self.search()? {
                 let Token::Text(text) = &self.token else {
-                    return Err(self.unexpected("a text in single quotes to look for"));
+                    return Err(self.unexpected("a search string in single quotes"));
                 };
                 let text = text.as_str().into();
                 self.advance()?;
@@ -165,7 +165,7 @@ impl Parser<'_> {
         Ok(Some(search))
     }
 
-    /// `BETWEEN low AND high`. The opposite is not checked for bounds the wrong way round, as in RocketMQ.
+    /// Parses `BETWEEN low AND high`. As in RocketMQ, `NOT BETWEEN` is not checked for reversed bounds.
     fn between(&mut self, left: Part, negated: bool) -> Parsed {
         let low = self.unary()?;
         if !self.take_keyword(Keyword::And)? {
@@ -189,7 +189,7 @@ impl Parser<'_> {
 
     fn one_of(&mut self, left: &Part, negated: bool) -> Parsed {
         let Expression::Property(place) = left.expression else {
-            let reason = "expected the name of a property before IN, found something else".to_owned();
+            let reason = "expected a property name before IN".to_owned();
             return Err(SyntaxError { at: left.at, reason });
         };
         if !self.take_symbol("(")? {
@@ -198,7 +198,7 @@ impl Parser<'_> {
         let mut texts: Vec<Box<str>> = Vec::new();
         loop {
             let Token::Text(text) = &self.token else {
-                return Err(self.unexpected("a text in single quotes in the list of IN"));
+                return Err(self.unexpected("a string in single quotes in the IN list"));
             };
             texts.push(text.as_str().into());
             self.advance()?;
@@ -206,7 +206,7 @@ impl Parser<'_> {
                 break;
             }
             if !self.take_symbol(",")? {
-                return Err(self.unexpected("`,` or `)` in the list of IN"));
+                return Err(self.unexpected("`,` or `)` in the IN list"));
             }
         }
         texts.sort_unstable();
@@ -223,7 +223,7 @@ impl Parser<'_> {
             let operand = self.nested(at, Self::unary)?;
             let negated = match operand.expression {
                 Expression::Constant(constant) => negated(constant),
-                // It is NULL of all that is no number; RocketMQ takes any.
+                // RocketMQ accepts any operand. Negating a non-number gives NULL.
                 other => Expression::Negated(Box::new(other)),
             };
             return deeper(Part { expression: negated, at, depth: operand.depth + 1, literal: false });
@@ -264,7 +264,7 @@ impl Parser<'_> {
         Ok(Part { expression: Expression::Constant(constant), at, depth: 1, literal: true })
     }
 
-    /// What lies in a parenthesis, or behind a sign or NOT.
+    /// Parses the content of parentheses, or the operand of a sign or NOT, within the depth limit.
     fn nested(&mut self, at: usize, inner: fn(&mut Self) -> Parsed) -> Parsed {
         self.open += 1;
         if self.open > MAX_DEPTH {
@@ -306,13 +306,13 @@ impl Parser<'_> {
 }
 
 impl Part {
-    /// As the operand of something.
+    /// Wraps this node as the operand of a new expression.
     fn within(self, of: impl FnOnce(Box<Expression>) -> Expression) -> Parsed {
         let expression = of(Box::new(self.expression));
         deeper(Part { expression, at: self.at, depth: self.depth + 1, literal: false })
     }
 
-    /// Whether it is true or false by its form, a property apart.
+    /// Returns whether the node is syntactically a condition. A bare property is not.
     fn is_condition(&self) -> bool {
         !matches!(
             self.expression,
@@ -325,14 +325,14 @@ impl Part {
     }
 }
 
-/// What has to be true or false. A property may be there, and is looked at as such.
+/// Requires a node to be a condition. A bare property is allowed and converted to one.
 fn condition(part: Part, what: &str) -> Parsed {
     match part.expression {
         Expression::Property(place) => Ok(Part { expression: Expression::Flag(place), ..part }),
         _ if part.is_condition() => Ok(part),
         _ => Err(SyntaxError {
             at: part.at,
-            reason: format!("expected a condition as {what}, found a value, which is neither true nor false"),
+            reason: format!("expected a condition as {what}, found a non-boolean value"),
         }),
     }
 }
@@ -350,25 +350,25 @@ fn equal(left: Part, right: Part) -> Parsed {
     let is_null = |part: &Part| part.literal && part.expression == Expression::Constant(Constant::Null);
     for part in [&left, &right] {
         if is_null(part) {
-            let reason = "NULL is equal to nothing; expected IS NULL or IS NOT NULL".to_owned();
+            let reason = "cannot compare with NULL; use IS NULL or IS NOT NULL".to_owned();
             return Err(SyntaxError { at: part.at, reason });
         }
     }
     if left.literal && right.literal && left.is_condition() && !right.is_condition() {
         let reason =
-            "expected a property, TRUE or FALSE to compare TRUE or FALSE with, found another literal";
+            "expected a property, TRUE or FALSE to compare with a boolean, found another literal";
         return Err(SyntaxError { at: right.at, reason: reason.to_owned() });
     }
     both(left, right, Expression::Equal)
 }
 
-/// An order has numbers, or properties that hold some, on both sides.
+/// Builds an ordering comparison. Both operands must be numbers or properties.
 fn ordered(comparison: Comparison, left: Part, right: Part) -> Parsed {
     for part in [&left, &right] {
         let is_text = matches!(part.expression, Expression::Constant(Constant::Text(_)));
         if part.is_condition() || is_text {
-            let found = if is_text { "a text" } else { "a condition" };
-            let reason = format!("expected a number or a property to compare by order, found {found}");
+            let found = if is_text { "a string" } else { "a condition" };
+            let reason = format!("expected a number or a property in an ordering comparison, found {found}");
             return Err(SyntaxError { at: part.at, reason });
         }
     }
@@ -386,10 +386,10 @@ fn deeper(part: Part) -> Parsed {
 }
 
 fn too_deep(at: usize) -> SyntaxError {
-    SyntaxError { at, reason: format!("parts lie deeper in each other than {MAX_DEPTH}") }
+    SyntaxError { at, reason: format!("nesting is deeper than {MAX_DEPTH} levels") }
 }
 
-/// The bounds of BETWEEN, where both are literals.
+/// Checks that literal bounds of BETWEEN are in ascending order.
 fn check_bounds(low: &Part, high: &Part) -> Parsed<()> {
     let value = |part: &Part| match &part.expression {
         Expression::Constant(Constant::Int(number)) => Some(Value::Int(*number)),
@@ -397,30 +397,30 @@ fn check_bounds(low: &Part, high: &Part) -> Parsed<()> {
         Expression::Constant(Constant::Double(number)) => Some(Value::Double(*number)),
         _ => None,
     };
-    // What is no number is told by its comparison.
+    // A non-numeric bound is reported when its comparison is built.
     if let (Some(low_value), Some(high_value)) = (value(low), value(high))
         && high_value.order(low_value).is_ok_and(std::cmp::Ordering::is_lt)
     {
-        let reason = "expected the lower bound of BETWEEN first, found the higher one".to_owned();
+        let reason = "expected the lower bound of BETWEEN first, found the upper bound".to_owned();
         return Err(SyntaxError { at: low.at, reason });
     }
     Ok(())
 }
 
-/// The place of a property among those named; a new one is added.
+/// Returns the index of a property in the list, adding it if it is new.
 fn property(properties: &mut Vec<Arc<str>>, name: &str, at: usize) -> Parsed<usize> {
     if let Some(place) = properties.iter().position(|own| **own == *name) {
         return Ok(place);
     }
     if properties.len() == MAX_PROPERTIES {
-        let reason = format!("expected at most {MAX_PROPERTIES} properties, {name} is one more");
+        let reason = format!("too many properties at {name}; the limit is {MAX_PROPERTIES}");
         return Err(SyntaxError { at, reason });
     }
     properties.push(name.into());
     Ok(properties.len() - 1)
 }
 
-/// 32 bits where they suffice, else 64.
+/// Parses an integer as 32 bits if it fits, otherwise as 64 bits.
 fn integer(digits: &str, at: usize) -> Parsed<Constant> {
     let number = digits.parse::<i64>().map_err(|_too_large| SyntaxError {
         at,
@@ -429,7 +429,7 @@ fn integer(digits: &str, at: usize) -> Parsed<Constant> {
     Ok(i32::try_from(number).map_or(Constant::Long(number), Constant::Int))
 }
 
-/// A double. One that is too large, or so small that nothing of it is left, is refused; zero is not.
+/// Parses a double. Rejects overflow, and non-zero values that underflow to zero.
 fn decimal(number: &str, at: usize) -> Parsed<Constant> {
     let value = number.parse::<f64>().unwrap_or(f64::INFINITY);
     let mantissa = number.split(['e', 'E']).next().unwrap_or(number);

@@ -11,7 +11,7 @@ fn evaluate(expression: &str, properties: &[(&str, &str)]) -> Truth {
     compiled.evaluate(|place| properties.iter().find(|(name, _)| **name == *names[place]).map(|(_, v)| *v))
 }
 
-/// The helper of RocketMQ's own tests counts what is neither as false.
+/// Counts NULL as false, like the helper in RocketMQ's own tests.
 #[track_caller]
 fn check(expression: &str, rows: &[(&[(&str, &str)], bool)]) {
     for (properties, expected) in rows {
@@ -26,7 +26,7 @@ fn check_refused(expression: &str, reason: &str) {
 }
 
 #[test]
-fn rocketmqs_tests_of_expressions() {
+fn rocketmq_expression_tests() {
     check("TAGS is not null and TAGS='''''tag'''''", &[(&[("TAGS", "''tag''")], true)]);
     check("a between up and low", &[(&[("a", "3.14")], false)]);
     check("a > 3.1E10", &[(&[("a", "3.1415E10")], true)]);
@@ -54,7 +54,7 @@ fn rocketmqs_tests_of_expressions() {
 }
 
 #[test]
-fn rocketmqs_tests_of_searches() {
+fn rocketmq_substring_tests() {
     let forms = [("contains", "x"), ("startswith", "ax"), ("endswith", "xb")];
     for (keyword, wanted) in forms {
         for (text, found) in [("axb", true), ("abb", false)] {
@@ -64,7 +64,8 @@ fn rocketmqs_tests_of_searches() {
             check(&format!("'{text}' {keyword} '{wanted}'"), &[(&[], found)]);
             check(&format!("'{text}' not {keyword} '{wanted}'"), &[(&[], !found)]);
         }
-        // What is empty, absent or no text is found nowhere, and is not missing anywhere either.
+        // With an empty search string, or an absent or non-string operand, both the test and its negation are
+        // false.
         let empty: [(&str, &[(&str, &str)]); 2] = [("value", &[("value", "axb")]), ("'axb'", &[])];
         for (text, properties) in empty {
             check(&format!("{text} {keyword} ''"), &[(properties, false)]);
@@ -89,14 +90,14 @@ fn rocketmqs_tests_of_searches() {
 }
 
 #[test]
-fn searches_are_as_in_5_3() {
+fn substring_operators_match_rocketmq_5_3() {
     check("a contains 'x' contains 'y'", &[(&[("a", "axb")], false)]);
     check("a=3 and a contains '3'", &[(&[("a", "3")], true)]);
-    assert!(Sql92::new("contains='x'").is_err(), "a word of the grammar is no name");
+    assert!(Sql92::new("contains='x'").is_err(), "a keyword is not a property name");
 }
 
 #[test]
-fn rocketmqs_tests_of_the_parser() {
+fn rocketmq_parser_tests() {
     for expression in [
         "a=3 and b<>4 And c>5 AND d<=4",
         "a=3 or b<>4 Or c>5 OR d<=4",
@@ -121,9 +122,9 @@ fn rocketmqs_tests_of_the_parser() {
     assert_ne!(of("a=3 or b<>4 Or c>5 OR d<=4"), of("a=3 and b<>4 And c>5 AND d<=4"));
 }
 
-/// Expression, and which of the values match. Case B16 of what must be right.
+/// Each case is an expression and the values that match it.
 #[test]
-fn decimals_and_exponents_compile_and_compare_as_numbers() {
+fn decimals_and_exponents_compare_as_numbers() {
     let values = ["0", "0.0", "-1.5", "999.5", "10", "8", "abc"];
     let cases: [(&str, &[&str]); 7] = [
         ("a = 0.0", &["0", "0.0"]),
@@ -149,37 +150,36 @@ fn decimals_and_exponents_compile_and_compare_as_numbers() {
     );
 }
 
-/// Case B17 of what must be right.
 #[test]
-fn what_cannot_be_used_is_refused_with_place_and_reason() {
+fn syntax_errors_report_position_and_reason() {
     let at = |position: usize, reason: &str| format!("at character {position} of the expression: {reason}");
     for (expression, position, reason) in [
         ("a/b = 'x'", 2, "expected a name, a literal or an operator, found '/'"),
         ("a BETWEEN 2 10", 13, "expected AND between the bounds of BETWEEN, found the number 10"),
         ("a BETWEEN 2", 12, "expected AND between the bounds of BETWEEN, found the end"),
-        ("a BETWEEN 10 AND 2", 11, "expected the lower bound of BETWEEN first, found the higher one"),
-        ("a = 'x", 5, "expected a quote at the end of this text, found the end"),
+        ("a BETWEEN 10 AND 2", 11, "expected the lower bound of BETWEEN first, found the upper bound"),
+        ("a = 'x", 5, "expected a closing quote for this string, found the end"),
         ("中 = 'x'", 1, "expected a name, a literal or an operator, found '中'"),
-        ("a = '中文' AND b = '", 18, "expected a quote at the end of this text, found the end"),
-        ("a > 'x'", 5, "expected a number or a property to compare by order, found a text"),
+        ("a = '中文' AND b = '", 18, "expected a closing quote for this string, found the end"),
+        ("a > 'x'", 5, "expected a number or a property in an ordering comparison, found a string"),
         ("", 1, "expected a name, a literal or `(`, found the end"),
         ("  ", 3, "expected a name, a literal or `(`, found the end"),
         (
             "a AND 3",
             7,
-            "expected a condition as an operand of AND, found a value, which is neither true nor false",
+            "expected a condition as an operand of AND, found a non-boolean value",
         ),
         (
             "NOT 3",
             5,
-            "expected a condition as the operand of NOT, found a value, which is neither true nor false",
+            "expected a condition as the operand of NOT, found a non-boolean value",
         ),
-        ("-'x'", 1, "expected a condition as the expression, found a value, which is neither true nor false"),
+        ("-'x'", 1, "expected a condition as the expression, found a non-boolean value"),
         ("a IS NOT 3", 10, "expected NULL after IS NOT, found the number 3"),
         ("a NOT NULL", 7, "expected BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH after NOT, found NULL"),
         ("a IN 3", 6, "expected `(` after IN, found the number 3"),
-        ("a IN ('x' 'y')", 11, "expected `,` or `)` in the list of IN, found the text 'y'"),
-        ("a = NULL", 5, "NULL is equal to nothing; expected IS NULL or IS NOT NULL"),
+        ("a IN ('x' 'y')", 11, "expected `,` or `)` in the IN list, found the string 'y'"),
+        ("a = NULL", 5, "cannot compare with NULL; use IS NULL or IS NOT NULL"),
         ("(a = 1", 7, "expected `)`, found the end"),
         (
             "a > 1e309",
@@ -192,33 +192,33 @@ fn what_cannot_be_used_is_refused_with_place_and_reason() {
 }
 
 #[test]
-fn what_is_huge_is_refused_at_once() {
+fn oversized_expressions_are_rejected_quickly() {
     let begun = Instant::now();
-    check_refused(&"a = 1 OR ".repeat(120_000), "the expression has 1080000 bytes; at most 65536 are taken");
-    let deep = "at character 101 of the expression: parts lie deeper in each other than 100";
+    check_refused(&"a = 1 OR ".repeat(120_000), "the expression has 1080000 bytes; the limit is 65536");
+    let deep = "at character 101 of the expression: nesting is deeper than 100 levels";
     check_refused(&"(".repeat(10_000), deep);
     check_refused(&format!("{}a{}", "(".repeat(10_000), ")".repeat(10_000)), deep);
     check_refused(
         &"- ".repeat(10_000),
-        "at character 201 of the expression: parts lie deeper in each other than 100",
+        "at character 201 of the expression: nesting is deeper than 100 levels",
     );
     check_refused(
         &"NOT ".repeat(10_000),
-        "at character 401 of the expression: parts lie deeper in each other than 100",
+        "at character 401 of the expression: nesting is deeper than 100 levels",
     );
     let error = Sql92::new(&format!("a{}", "=a".repeat(10_000))).unwrap_err().to_string();
-    assert!(error.ends_with("parts lie deeper in each other than 100"), "{error}");
+    assert!(error.ends_with("nesting is deeper than 100 levels"), "{error}");
     let error = Sql92::new(&format!("a is null{}", " is null".repeat(1000))).unwrap_err().to_string();
-    assert!(error.ends_with("parts lie deeper in each other than 100"), "{error}");
+    assert!(error.ends_with("nesting is deeper than 100 levels"), "{error}");
     let mut many = "a0".to_owned();
     (1..=MAX_PROPERTIES).for_each(|n| write!(many, " OR a{n}").unwrap());
     let error = Sql92::new(&many).unwrap_err().to_string();
-    assert!(error.ends_with("expected at most 256 properties, a256 is one more"), "{error}");
+    assert!(error.ends_with("too many properties at a256; the limit is 256"), "{error}");
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
 }
 
 #[test]
-fn many_terms_in_a_row_are_no_depth() {
+fn long_operand_lists_do_not_count_as_nesting() {
     let terms: Vec<String> = (0..5000).map(|n| format!("a={n}")).collect();
     check(&terms.join(" OR "), &[(&[("a", "4999")], true), (&[("a", "5000")], false)]);
     let list: Vec<String> = (0..5000).map(|n| format!("'{n}'")).collect();
@@ -227,14 +227,14 @@ fn many_terms_in_a_row_are_no_depth() {
 }
 
 #[test]
-fn properties_are_named_once() {
+fn properties_are_deduplicated() {
     let compiled = Sql92::new("b > 1 AND a = 2 AND b < 5 AND A IN ('x')").unwrap();
     let names: Vec<&str> = compiled.properties().iter().map(|name| &**name).collect();
     assert_eq!(names, ["b", "a", "A"]);
 }
 
 #[test]
-fn fuzz_any_expression_is_compiled_or_refused() {
+fn fuzz_any_expression_compiles_or_is_rejected() {
     let seeds: Vec<Vec<u8>> = [
         "a=3 and b<>4 And c>5 AND d<=4",
         "(a not in ('6', '4', '5')) or (b between -2.5e1 and 10L)",

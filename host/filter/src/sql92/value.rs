@@ -1,8 +1,8 @@
-//! Values of one type, compared with another as Java does.
+//! SQL92 values and their comparison across types, with Java semantics.
 
 use std::cmp::Ordering;
 
-/// What an operand comes to.
+/// The value of an operand.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Value<'a> {
     Null,
@@ -13,7 +13,7 @@ pub(super) enum Value<'a> {
     Text(&'a str),
 }
 
-/// Two values cannot be compared: one is a text that is no number, or not of that type.
+/// Two values cannot be compared, because a string does not parse as the other operand's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Incomparable;
 
@@ -22,7 +22,7 @@ impl<'a> Value<'a> {
         matches!(self, Self::Null)
     }
 
-    /// How it stands to the other in `<`, `<=`, `>` and `>=`: two texts as numbers. Neither is NULL.
+    /// Compares for `<`, `<=`, `>` and `>=`. Two strings are compared as numbers. Neither value may be NULL.
     #[inline]
     pub(super) fn order(self, other: Self) -> Result<Ordering, Incomparable> {
         match (self, other) {
@@ -31,7 +31,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// How it stands to the other in `=` and `<>`, if they are not of one kind. Neither is NULL.
+    /// Compares for `=` and `<>`, converting between types. Neither value may be NULL.
     #[inline]
     pub(super) fn compare(self, other: Self) -> Result<Ordering, Incomparable> {
         Ok(match (self, other) {
@@ -43,7 +43,7 @@ impl<'a> Value<'a> {
             (Self::Int(left), Self::Text(right)) => left.cmp(&int(right)?),
             (Self::Long(left), Self::Text(right)) => left.cmp(&long(right)?),
             (Self::Double(left), Self::Text(right)) => compare_doubles(left, double(right)?),
-            // Java casts the text to a boolean there, which it is not.
+            // Java casts the string to a boolean here, which throws.
             (Self::Bool(_), Self::Text(_)) => return Err(Incomparable),
             (Self::Bool(left), Self::Bool(right)) => left.cmp(&right),
             (Self::Int(left), Self::Int(right)) => left.cmp(&right),
@@ -55,12 +55,12 @@ impl<'a> Value<'a> {
             (Self::Long(left), Self::Double(right)) => compare_doubles(left as f64, right),
             (Self::Double(left), Self::Long(right)) => compare_doubles(left, right as f64),
             (Self::Double(left), Self::Double(right)) => compare_doubles(left, right),
-            // A number and a boolean are never equal. NULL does not come here.
+            // A number never equals a boolean. NULL does not reach this point.
             _ => Ordering::Less,
         })
     }
 
-    /// With the other sign; NULL of what is no number. A zero has none.
+    /// Returns the negated number, or NULL for a non-number. Zero stays unsigned.
     pub(super) fn negated(self) -> Self {
         match self {
             Self::Int(number) => Self::Int(number.wrapping_neg()),
@@ -72,7 +72,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Java's `Double.compare`: NaN equals itself and is above all, −0.0 is below 0.0.
+/// Java's `Double.compare`: NaN equals itself and is greater than everything else, and −0.0 is less than 0.0.
 fn compare_doubles(left: f64, right: f64) -> Ordering {
     if left < right {
         Ordering::Less
@@ -94,14 +94,14 @@ fn long(text: &str) -> Result<i64, Incomparable> {
     whole(text).ok_or(Incomparable)
 }
 
-/// A sign and decimal digits, in any of the scripts that Java knows.
+/// Parses an optional sign and decimal digits, in any script that Java accepts.
 #[inline]
 fn whole(text: &str) -> Option<i64> {
-    // Nearly all numbers that one filters by have one digit.
+    // Fast path: most numbers used in filters have one digit.
     if let [digit @ b'0'..=b'9'] = text.as_bytes() {
         return Some(i64::from(digit - b'0'));
     }
-    // Rust reads what Java reads of ASCII: one sign, then digits.
+    // For ASCII, Rust and Java accept the same syntax: one sign, then digits.
     if text.is_ascii() { text.parse().ok() } else { whole_of_any_script(text) }
 }
 
@@ -123,7 +123,8 @@ fn whole_of_any_script(text: &str) -> Option<i64> {
     Some(number)
 }
 
-/// The zeros of all scripts of the basic plane; nine more digits follow each. Source: Unicode, category Nd.
+/// The digit zero of each script in the Basic Multilingual Plane. The other nine digits follow it. Source:
+/// Unicode category Nd.
 const ZEROS: [u32; 37] = [
     0x0030, 0x0660, 0x06f0, 0x07c0, 0x0966, 0x09e6, 0x0a66, 0x0ae6, 0x0b66, 0x0be6, 0x0c66, 0x0ce6, 0x0d66,
     0x0de6, 0x0e50, 0x0ed0, 0x0f20, 0x1040, 0x1090, 0x17e0, 0x1810, 0x1946, 0x19d0, 0x1a80, 0x1a90, 0x1b50,
@@ -136,8 +137,8 @@ fn digit(character: char) -> Option<u8> {
     u8::try_from(code - zero).ok().filter(|digit| *digit < 10)
 }
 
-/// Java's `Double.valueOf`: blanks around it are passed over, a type may follow it (`3d`, `3f`), and there are
-/// `NaN`, `Infinity` and hexadecimal forms.
+/// Java's `Double.valueOf`: ignores surrounding white space, and accepts a type suffix (`3d`, `3f`), `NaN`,
+/// `Infinity` and hexadecimal notation.
 fn double(text: &str) -> Result<f64, Incomparable> {
     let text = text.trim_matches(|c| c <= ' ');
     let (negative, bare) = match text.strip_prefix(['-', '+']) {
@@ -161,7 +162,7 @@ fn without_type(number: &str) -> &str {
 
 fn decimal_double(number: &str) -> Option<f64> {
     let number = without_type(number);
-    // Rust takes words and signs, too.
+    // Rust's parser also accepts words such as `inf`, and a further sign.
     let plain = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'.' | b'e' | b'E' | b'+' | b'-');
     if !number.bytes().all(plain) || number.starts_with(['+', '-']) {
         return None;
@@ -169,7 +170,7 @@ fn decimal_double(number: &str) -> Option<f64> {
     number.parse().ok()
 }
 
-/// `1.8p1`: hexadecimal digits with a point, times a power of two. Rounded once, to the nearest, ties to even.
+/// Parses a hexadecimal float such as `1.8p1`. Rounds once, to nearest with ties to even.
 fn hexadecimal_double(number: &str) -> Option<f64> {
     let number = without_type(number);
     let (digits, exponent) = number.split_once(['p', 'P'])?;
@@ -177,14 +178,14 @@ fn hexadecimal_double(number: &str) -> Option<f64> {
     if exponent_digits.is_empty() || !exponent_digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    // An exponent without end is as good as a very large one.
+    // Clamp a huge exponent, which gives the same result.
     let magnitude = exponent_digits.parse::<i64>().unwrap_or(i64::MAX).min(1 << 40);
     let mut exponent = if exponent.starts_with('-') { -magnitude } else { magnitude };
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
-    // 60 bits are held; what is below them only tells whether anything was.
+    // Keep 60 bits of mantissa. Lower bits only set the sticky flag.
     let (mut held, mut below) = (0_u64, false);
     for (digits, after_point) in [(whole, false), (fraction, true)] {
         for digit in digits.chars() {
@@ -201,13 +202,13 @@ fn hexadecimal_double(number: &str) -> Option<f64> {
     Some(scaled(held, below, exponent))
 }
 
-/// `held`, and a little more if `below`, times two to the power of `exponent`, rounded once.
+/// Returns `mantissa` × 2^`exponent`, rounded once. `sticky` indicates non-zero bits below the mantissa.
 fn scaled(held: u64, below: bool, exponent: i64) -> f64 {
     if held == 0 {
         return 0.0;
     }
     let length = i64::from(64 - held.leading_zeros());
-    // The exponent of the highest bit says how many bits a double has: fewer, where it is very small.
+    // The exponent of the highest bit determines the precision. Subnormal doubles have fewer bits.
     let highest = exponent + length - 1;
     if highest > 1023 {
         return f64::INFINITY;
@@ -225,7 +226,7 @@ fn scaled(held: u64, below: bool, exponent: i64) -> f64 {
         let up = rest > half || rest == half && (below || kept & 1 == 1);
         (kept + u64::from(up), exponent + dropped)
     };
-    // In steps, each of them exact: a power of two alone may be smaller than the smallest double.
+    // Scale in exact steps, because the power of two itself may underflow.
     let (mut number, mut left) = (kept as f64, exponent);
     while left != 0 {
         let step = left.clamp(-500, 500);
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_read_as_java_reads_them() {
+    fn doubles_parse_as_in_java() {
         for (text, number) in [
             ("3", 3.0),
             (" 3 ", 3.0),
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_are_read_as_java_reads_them() {
+    fn integers_parse_as_in_java() {
         for (text, number) in [("+3", 3), ("007", 7), ("-0", 0), ("٣٤", 34), ("-１２", -12), ("−", 0)] {
             let expected = if text == "−" { Err(Incomparable) } else { Ok(number) };
             assert_eq!(int(text), expected, "{text}");
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_ordered_as_java_orders_them() {
+    fn doubles_are_ordered_as_in_java() {
         let ascending = [f64::NEG_INFINITY, -1.0, -0.0, 0.0, 1.0, f64::INFINITY, f64::NAN];
         for (i, left) in ascending.iter().enumerate() {
             for (j, right) in ascending.iter().enumerate() {

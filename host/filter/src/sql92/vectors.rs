@@ -1,9 +1,9 @@
-//! What RocketMQ's own parser and evaluator made of expressions, run with these properties; 4.2.0 and 5.3 agree
-//! on each. Where weir differs is said in its place.
+//! SQL92 conformance vectors: the results of RocketMQ's own parser and evaluator for these expressions and
+//! properties. RocketMQ 4.2.0 and 5.3 agree on all of them. Deviations of weir are noted where they occur.
 
 use super::{Sql92, Truth};
 
-/// What becomes of an expression.
+/// The result of compiling and evaluating an expression.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Outcome {
     True,
@@ -16,7 +16,7 @@ use Outcome::{Fails, False, Null, Refused, True};
 
 type Row = (&'static str, &'static [(&'static str, &'static str)], Outcome);
 
-/// RocketMQ refuses a zero that is written as a decimal, as smaller than the smallest double.
+/// A deviation: RocketMQ rejects a zero written as a decimal, because it is below the smallest double.
 const WRITTEN_ZEROS: &[Row] = &[
     ("a=0.0", &[("a", "0.0")], True),
     ("a>0.0", &[("a", "1")], True),
@@ -310,7 +310,7 @@ fn run(expression: &str, properties: &[(&str, &str)]) -> Outcome {
 }
 
 #[test]
-fn each_row_comes_to_what_rocketmq_makes_of_it() {
+fn results_match_rocketmq() {
     assert_eq!(ROWS.len() + WRITTEN_ZEROS.len(), 269);
     let all = ROWS.iter().chain(WRITTEN_ZEROS);
     let wrong: Vec<String> = all

@@ -1,14 +1,14 @@
-//! Work for several threads, which sleep at once when there is none.
+//! Multi-consumer job queue whose threads sleep immediately when it is empty.
 //!
-//! The channels of crossbeam yield the processor a few times first. Beside a busy process,
-//! however nice, a thread that has yielded stays away for a tick of the scheduler, and cannot be woken.
+//! Crossbeam channels first yield the CPU a few times. If another process is busy, even at low priority, a
+//! thread that has yielded loses the CPU for a scheduler tick and cannot be woken.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// First in, first out. Its users bound it.
+/// A FIFO queue. Its users enforce the size limit.
 pub(super) struct Queue<T> {
     items: Mutex<VecDeque<T>>,
     filled: Condvar,
@@ -24,7 +24,7 @@ impl<T> Queue<T> {
         self.filled.notify_one();
     }
 
-    /// `None` if nothing has come within this time.
+    /// Removes the first item, or returns `None` if none arrives within `timeout`.
     pub(super) fn take(&self, timeout: Duration) -> Option<T> {
         let mut items = self.items.lock();
         self.filled.wait_while_for(&mut items, |items| items.is_empty(), timeout);

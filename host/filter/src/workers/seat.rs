@@ -1,4 +1,5 @@
-//! A thread as the watch sees it: whether a call holds it, whose call that is, and who waits for its end.
+//! Watchdog slot of a worker thread: whether a call blocks the thread, which filter is being called, and
+//! which caller waits for the result.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,8 @@ use weir_extension::clock::{Monitor, Observed};
 use super::Panicked;
 use crate::chain::{Pinned, Standing};
 
-/// A call of a filter that has not come back for long. Nothing ends it: a native library runs in weir itself.
+/// A filter call that has exceeded the hang timeout. It cannot be interrupted, because a native library runs
+/// in weir's process.
 #[derive(Clone)]
 pub struct Held {
     filter: Arc<Configured>,
@@ -20,26 +22,26 @@ pub struct Held {
 }
 
 impl Held {
-    /// The filter, with its version and configuration.
+    /// Returns the filter, with its version and configuration.
     pub fn filter(&self) -> &Arc<Configured> {
         &self.filter
     }
 
-    /// When the call began.
+    /// Returns the start time of the call.
     pub fn since(&self) -> SystemTime {
         self.since
     }
 }
 
-/// Work that judges, under way on one of the threads. Dropping it does not stop the work once it has begun.
+/// Handle to an evaluation job on a worker thread. Dropping it does not cancel a job that has started.
 pub struct Judging<T> {
     end: oneshot::Receiver<Result<T, Panicked>>,
-    /// `None` once that was told.
+    /// `None` once a hang has been reported.
     held: Option<oneshot::Receiver<Held>>,
 }
 
 impl<T> Judging<T> {
-    /// What came of it; or, before that and once, that a filter holds it.
+    /// Waits for the job's result. If a filter hangs first, returns that as an error, at most once.
     pub async fn end(&mut self) -> Result<Result<T, Panicked>, Held> {
         if let Some(held) = &mut self.held {
             tokio::select! {
@@ -54,13 +56,13 @@ impl<T> Judging<T> {
         Ok(Panicked::unless_told((&mut self.end).await))
     }
 
-    /// Whether the thread is through with it. What came of it is thrown away then.
+    /// Returns whether the job has finished, and discards its result if so.
     pub fn is_over(&mut self) -> bool {
         !matches!(self.end.try_recv(), Err(oneshot::error::TryRecvError::Empty))
     }
 }
 
-/// A thread's work that somebody wants to be told of if a filter holds it.
+/// The worker's side of a job whose caller must be notified if a filter hangs.
 pub(super) struct Watched {
     chain: Pinned,
     tell: oneshot::Sender<Held>,
@@ -72,43 +74,43 @@ impl Watched {
         (Self { chain: chain.clone(), tell }, Judging { end, held: Some(held) })
     }
 
-    /// Whether nobody waits for it any more.
+    /// Returns whether the caller has stopped waiting.
     pub(super) fn is_unwanted(&self) -> bool {
         self.tell.is_closed()
     }
 
-    /// How its filters stand.
+    /// Returns the health of the job's filters.
     pub(super) fn standing(&self) -> Standing {
         self.chain.standing()
     }
 }
 
-/// What a thread is at.
+/// The state of a thread's current job.
 #[derive(Default)]
 enum AtWork {
-    /// Nothing, or something that nobody wants to be told of.
+    /// The thread is idle, or its job needs no hang notification.
     #[default]
     Unwatched,
     Watched(Watched),
-    /// A filter holds it, and that was told.
+    /// A filter hangs, and this has been reported.
     Held(Arc<Configured>),
 }
 
-/// A thread as the watch sees it.
+/// The watchdog's view of one worker thread.
 pub(super) struct Seat {
     began: Instant,
-    /// When its last call began, in milliseconds after `began` and one more; 0 while it waits for work.
+    /// Start of the current call, in milliseconds since `start`, plus one. 0 while the thread is idle.
     busy_since: AtomicU64,
-    /// Whose call that is, by [`Configured::id`]; 0 if it is none of a filter.
+    /// The filter being called ([`Configured::id`]), or 0 outside a filter call.
     calling: AtomicU64,
-    /// Another one has taken its place: it ends after the work in hand.
+    /// Set when a replacement has started. The thread exits after its current job.
     replaced: AtomicBool,
-    /// Held for moments, once a batch.
+    /// Locked briefly, once per batch.
     at: Mutex<AtWork>,
-    /// Whose call took so long that the thread was replaced. Taken after `at`.
+    /// The filter whose slow call caused the replacement. Lock order: after `job`.
     slow: Mutex<Option<Arc<Configured>>>,
     thread: OnceLock<Observed>,
-    /// The active time of the call that began at this `busy_since`. Taken after `at`.
+    /// The `busy_since` of the monitored call, and its active time. Lock order: after `job`.
     monitor: Mutex<Option<(u64, Monitor)>>,
 }
 
@@ -147,20 +149,20 @@ impl Seat {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Work begins.
+    /// Records the start of a job.
     pub(super) fn begin(&self, watched: Option<Watched>) {
         let mut at = self.at.lock();
         *at = watched.map_or(AtWork::Unwatched, AtWork::Watched);
         self.beat(0);
     }
 
-    /// A call of this filter begins.
+    /// Records the start of a call to this filter.
     pub(super) fn beat(&self, filter: u64) {
         self.calling.store(filter, Ordering::Relaxed);
         self.busy_since.store(self.now() + 1, Ordering::Relaxed);
     }
 
-    /// The work is done.
+    /// Records the end of the job.
     pub(super) fn rest(&self) {
         let was = {
             let mut at = self.at.lock();
@@ -175,7 +177,7 @@ impl Seat {
         }
     }
 
-    /// Wall-clock time since the current call began.
+    /// Returns the wall-clock time since the current call began.
     pub(super) fn held_for(&self) -> Duration {
         match self.busy_since.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
@@ -183,7 +185,8 @@ impl Seat {
         }
     }
 
-    /// Whether the current call has run or blocked for this long. Waiting for a processor does not count.
+    /// Returns whether the current call has run or blocked for at least `after`. Waiting for a CPU does not
+    /// count.
     pub(super) fn is_held(&self, after: Duration) -> bool {
         let call = self.busy_since.load(Ordering::Relaxed);
         matches!(&*self.monitor.lock(), Some((of, monitor)) if *of == call && monitor.active() >= after)
@@ -193,7 +196,7 @@ impl Seat {
         self.replaced.load(Ordering::Relaxed)
     }
 
-    /// Another one takes its place. It may have come back by now: then it ends after its next work.
+    /// Marks the thread as replaced. If its call has already returned, it exits after its next job.
     pub(super) fn replace(&self, after: Duration) {
         self.replaced.store(true, Ordering::Relaxed);
         let at = self.at.lock();
@@ -206,19 +209,19 @@ impl Seat {
         }
     }
 
-    /// Tells whoever waits for a thread that is held which filter holds it, once; gives back whether that was news.
+    /// Notifies the waiting caller of a hung filter, once. Returns whether this call sent the notification.
     pub(super) fn tell(&self, after: Duration) -> bool {
         let mut at = self.at.lock();
-        // It may have come back, and have begun something else.
+        // The call may have returned, and another may have started.
         if !self.is_held(after) {
             return false;
         }
         let (held_for, calling) = (self.held_for(), self.calling.load(Ordering::Relaxed));
         if calling == 0 {
-            // It is on its way to its first call.
+            // The job has not yet made its first filter call.
             return false;
         }
-        // A component is cut off at its deadline, however long that is configured to be.
+        // A component is stopped at its deadline, however long that is configured to be.
         let is_component = |chain: &Pinned| chain.filter(calling).is_some_and(|filter| filter.is_component());
         let Watched { chain, tell } = match std::mem::take(&mut *at) {
             AtWork::Watched(watched) if !is_component(&watched.chain) => watched,
@@ -228,19 +231,19 @@ impl Seat {
             }
         };
         let Some(filter) = chain.filter(calling) else {
-            tracing::error!(about = %chain.about(), ?held_for, "a batch is not judged, and no filter holds it");
+            tracing::error!(about = %chain.about(), ?held_for, "a batch is stalled outside any filter call");
             return false;
         };
         tracing::error!(
             class = %filter.class(), version = filter.identity().version, about = %chain.about(), ?held_for,
-            "a filter does not come back from a call, and nothing can end that: put another version into force"
+            "a filter call hangs and cannot be interrupted; activate another version"
         );
         filter.stays_away();
         *at = AtWork::Held(Arc::clone(filter));
         drop(at);
         chain.hangs(calling);
         let since = SystemTime::now().checked_sub(held_for).unwrap_or(SystemTime::UNIX_EPOCH);
-        // Whoever waited may have gone.
+        // The caller may no longer be waiting.
         drop(tell.send(Held { filter: Arc::clone(filter), since }));
         true
     }

@@ -8,7 +8,7 @@ use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
 use crate::chain::Judgement;
 
-/// Accepts all, once nobody holds the other end.
+/// Blocks until the sender is dropped, then accepts every message.
 struct Waits(Receiver<()>);
 
 impl MessageFilter for Waits {
@@ -19,7 +19,7 @@ impl MessageFilter for Waits {
     }
 }
 
-/// By a filter that waits until what is given back is dropped.
+/// Returns a chain whose filter blocks until the returned sender is dropped.
 fn waiting_chain() -> (Sender<()>, Pinned) {
     let (go, wait) = bounded(0);
     let class = ClassName::new("test.Waits").unwrap();
@@ -44,10 +44,10 @@ fn judge_one(worker: &mut Worker, chain: &Pinned) -> Judgement {
 }
 
 #[tokio::test]
-async fn a_filter_without_a_verdict_leaves_a_thread_to_others() {
+async fn unproven_filter_does_not_block_other_jobs() {
     let workers = Workers::new(2);
     let (go, chain) = waiting_chain();
-    // More than there are places.
+    // More jobs than there are permits.
     let mut judging = Vec::new();
     for _ in 0..100 {
         let pinned = chain.clone();
@@ -61,7 +61,7 @@ async fn a_filter_without_a_verdict_leaves_a_thread_to_others() {
 }
 
 #[tokio::test]
-async fn while_scans_keep_all_threads_other_work_has_the_spare_one() {
+async fn spare_thread_runs_jobs_while_scans_occupy_pool() {
     let workers = Workers::held_after(2, Duration::from_secs(3600));
     let (_, chain) = waiting_chain();
     judge_one(&mut Worker::default(), &chain);
@@ -79,7 +79,7 @@ async fn while_scans_keep_all_threads_other_work_has_the_spare_one() {
 }
 
 #[tokio::test]
-async fn nothing_waits_for_a_spare_thread_that_is_held() {
+async fn jobs_do_not_wait_for_blocked_spare_thread() {
     let workers = Workers::held_after(1, Duration::from_secs(3600));
     let (_, chain) = waiting_chain();
     judge_one(&mut Worker::default(), &chain);
@@ -94,7 +94,7 @@ async fn nothing_waits_for_a_spare_thread_that_is_held() {
 }
 
 #[tokio::test]
-async fn a_new_filter_is_asked_although_others_hang() {
+async fn new_filter_runs_while_others_hang() {
     let workers = Workers::held_after(2, Duration::from_millis(200));
     let (_go, hanging) = waiting_chain();
     let mut held = Vec::new();
@@ -110,25 +110,25 @@ async fn a_new_filter_is_asked_although_others_hang() {
 }
 
 #[tokio::test]
-async fn work_behind_a_filter_that_does_not_come_back_goes_on() {
+async fn job_queued_behind_hung_filter_runs() {
     let workers = Workers::held_after(2, Duration::from_millis(20));
     let (_go, chain) = waiting_chain();
     let pinned = chain.clone();
     let mut held = workers.judge(&chain, move |worker| judge_one(worker, &pinned)).await;
-    // Waits behind it, though it calls nothing.
+    // This job is queued behind the hung one, although it calls no filter.
     let mut behind = workers.judge(&chain, |_| 42).await;
     assert!(held.end().await.is_err());
     assert!(matches!(behind.end().await, Ok(Ok(42))));
 }
 
 #[tokio::test]
-async fn work_comes_back() {
+async fn run_returns_job_result() {
     let workers = Workers::new(2);
     assert_eq!(workers.run(|_| 42).await, Ok(42));
 }
 
 #[tokio::test]
-async fn a_panic_is_told_and_the_thread_goes_on() {
+async fn panic_is_reported_and_thread_continues() {
     let workers = Workers::new(1);
     let panicked = workers.run(|_| -> u32 { panic!("boom") }).await;
     assert_eq!(panicked, Err(Panicked("boom".to_owned())));
@@ -136,10 +136,10 @@ async fn a_panic_is_told_and_the_thread_goes_on() {
 }
 
 #[tokio::test]
-async fn threads_run_side_by_side() {
+async fn threads_run_concurrently() {
     let workers = Arc::new(Workers::new(2));
     let barrier = Arc::new(Barrier::new(2));
-    // Each waits for the other: one thread alone would never finish.
+    // Each job waits for the other, so a single thread would never finish.
     let [a, b] = [Arc::clone(&barrier), barrier].map(|barrier| {
         let workers = Arc::clone(&workers);
         tokio::spawn(async move { workers.run(move |_| barrier.wait().is_leader()).await })
@@ -149,7 +149,7 @@ async fn threads_run_side_by_side() {
 }
 
 #[tokio::test]
-async fn more_callers_than_places_all_get_their_turn() {
+async fn callers_beyond_permit_limit_all_complete() {
     let workers = Arc::new(Workers::new(1));
     let done = Arc::new(AtomicUsize::new(0));
     let callers: Vec<_> = (0..100)
@@ -165,7 +165,7 @@ async fn more_callers_than_places_all_get_their_turn() {
 }
 
 #[tokio::test]
-async fn dropping_the_pool_waits_for_the_work_in_hand() {
+async fn drop_waits_for_running_job() {
     let workers = Workers::new(1);
     let done = Arc::new(AtomicUsize::new(0));
     let (go, wait) = bounded(0);
@@ -174,7 +174,7 @@ async fn dropping_the_pool_waits_for_the_work_in_hand() {
         wait.recv().unwrap();
         worked.fetch_add(1, Ordering::Relaxed);
     }));
-    // Polled once, the work is in the queue; the caller goes away and the work goes on.
+    // One poll queues the job. It then runs although the caller drops the future.
     std::future::poll_fn(|cx| {
         assert!(running.as_mut().poll(cx).is_pending());
         std::task::Poll::Ready(())
@@ -186,7 +186,7 @@ async fn dropping_the_pool_waits_for_the_work_in_hand() {
     assert_eq!(done.load(Ordering::Relaxed), 1);
 }
 
-/// Holds a thread of the pool until what is given back first is dropped; then the second gives `true`.
+/// Blocks a pool thread until the returned sender is dropped. The task then yields `true`.
 async fn hold(workers: &Arc<Workers>) -> (Sender<()>, tokio::task::JoinHandle<Result<bool, Panicked>>) {
     let (go, wait) = bounded(0);
     let (began, begins) = oneshot::channel();
@@ -203,16 +203,16 @@ async fn hold(workers: &Arc<Workers>) -> (Sender<()>, tokio::task::JoinHandle<Re
 }
 
 #[tokio::test]
-async fn another_thread_works_in_place_of_one_that_is_held() {
+async fn blocked_thread_is_replaced() {
     let workers = Arc::new(Workers::held_after(1, Duration::from_millis(20)));
     let (go, held) = hold(&workers).await;
     assert_eq!(workers.run(|_| 42).await, Ok(42));
     assert_eq!(workers.run(|_| 43).await, Ok(43));
     assert_eq!(workers.held(), 1);
-    // What it was held by gave it free after all.
+    // The blocked job eventually returns.
     drop(go);
     assert_eq!(held.await.unwrap(), Ok(true));
-    // Its caller is told a moment before the watch is.
+    // The caller may get the result just before the watchdog updates its count.
     while workers.held() > 0 {
         tokio::task::yield_now().await;
     }
@@ -220,10 +220,10 @@ async fn another_thread_works_in_place_of_one_that_is_held() {
 }
 
 #[tokio::test]
-async fn dropping_the_pool_does_not_wait_for_a_thread_that_is_held() {
+async fn drop_does_not_wait_for_blocked_thread() {
     let workers = Arc::new(Workers::held_after(1, Duration::from_millis(20)));
     let (_go, held) = hold(&workers).await;
     held.abort();
     let _ = held.await;
-    drop(Arc::into_inner(workers).expect("nobody else has it"));
+    drop(Arc::into_inner(workers).expect("no other reference to the pool"));
 }

@@ -1,4 +1,4 @@
-//! One judging thread, as the work that runs on it sees it.
+//! Per-thread state of a filter worker.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -12,38 +12,38 @@ use crate::judge::ONE_BY_ONE;
 use crate::judge::pace::Paces;
 use crate::shadow::Asked;
 
-/// The most cells that a view keeps from one batch to the next, 16 bytes each: a thousand messages of 64
-/// fields.
+/// Maximum number of cells, of 16 bytes each, in a view that is reused for the next batch. Enough for a
+/// thousand messages with 64 fields.
 const MAX_SPARE_CELLS: usize = 1 << 16;
 
-/// The most instances that one thread keeps warm. One more, and the one not used for longest goes.
+/// Maximum number of cached instances per thread. The least recently used one is evicted.
 const MAX_INSTANCES: usize = 256;
 
-/// One judging thread, as the work that runs on it sees it: its warm instances.
+/// The state of one filter worker thread, mainly its cached filter instances.
 ///
-/// Instances are shared by all chains that use the same version with the same configuration, so their
-/// number is that of the versions in use, not of topics.
+/// All chains that use the same version and configuration share an instance, so the number of instances
+/// depends on the versions in use and not on the number of topics.
 pub struct Worker {
     /// By [`Configured::id`].
     instances: HashMap<u64, Warm>,
-    /// Counts uses, to tell which is the oldest.
+    /// Use counter for LRU eviction.
     uses: u64,
-    /// The memory of the last view, for the next one of the same fields.
+    /// The last view's allocation, reused for the next view with the same fields.
     spare: Option<Messages<'static>>,
-    /// How many messages a call of a slow filter gets.
+    /// Call sizes of slow filters.
     pub(crate) paces: Paces,
-    /// How long a batch may take a filter in calls that break.
+    /// Time that a filter may spend in failed calls for one batch.
     patience: Duration,
-    /// What the filters of the last batch said that have a candidate.
+    /// The last batch's verdicts from filters that have a shadow candidate.
     asked: Vec<Asked>,
     /// See [`Worker::decided_by`].
     decided_by: Vec<u8>,
-    /// Of its thread; none in tests without one.
+    /// The thread's watchdog slot. `None` outside the pool.
     seat: Option<Arc<Seat>>,
 }
 
 struct Warm {
-    /// `None` during a call, and after one that broke.
+    /// `None` during a call, and after a failed call.
     instance: Option<Box<dyn MessageFilter>>,
     of: Weak<Configured>,
     last_use: u64,
@@ -65,8 +65,8 @@ impl Default for Worker {
 }
 
 impl Worker {
-    /// A view without messages, with the fields that a chain reads: in the memory of the last one that was
-    /// [given back](Self::give_back), and with what it learned, if that had the same fields.
+    /// Returns an empty view with the fields that a chain reads. If the last [recycled](Self::recycle) view
+    /// had the same fields, reuses its memory and cached state.
     pub fn view<'a>(&mut self, chain: &Pinned) -> Messages<'a> {
         match self.spare.take() {
             Some(spare) if Arc::ptr_eq(spare.fields(), chain.reads()) => spare.recycle(),
@@ -74,30 +74,30 @@ impl Worker {
         }
     }
 
-    /// Keeps the memory of a view for the next one, unless it is much.
+    /// Keeps a view's memory for the next batch, unless it is large.
     pub fn give_back(&mut self, view: Messages<'_>) {
         if view.len() * view.fields().len() <= MAX_SPARE_CELLS {
             self.spare = Some(view.recycle());
         }
     }
 
-    /// How long a batch may take a filter in calls that break.
+    /// Returns the time that a filter may spend in failed calls for one batch.
     pub(crate) fn patience(&self) -> Duration {
         self.patience
     }
 
-    /// One that judges for nobody, by [`ask_aside`](Self::ask_aside): each filter has that long for a batch, and as long
-    /// again in calls that break.
+    /// Creates a worker for [`evaluate_uncounted`](Self::evaluate_uncounted). Per batch, each filter gets
+    /// `isolation_budget` for successful calls and the same again for failed ones.
     pub(crate) fn aside(patience: Duration) -> Self {
         Self { patience, ..Self::default() }
     }
 
-    /// One that tells the watch what it is at.
+    /// Creates a worker that reports its activity to the watchdog.
     pub(super) fn on(seat: &Arc<Seat>) -> Self {
         Self { seat: Some(Arc::clone(seat)), ..Self::default() }
     }
 
-    /// The work in hand is done.
+    /// Tells the watchdog that the current job has finished.
     pub(super) fn rest(&self) {
         if let Some(seat) = &self.seat {
             seat.rest();
@@ -109,15 +109,15 @@ impl Worker {
         Self { patience, ..Self::default() }
     }
 
-    /// What the filters of the batch that was judged last said that have a candidate: to be offered to it, with
-    /// the messages. Empty mostly.
+    /// Takes the last batch's verdicts from filters that have a shadow candidate. The caller offers them to
+    /// the candidates along with the messages. Usually empty.
     pub fn asked(&mut self) -> Vec<Asked> {
         std::mem::take(&mut self.asked)
     }
 
-    /// Which filter of the chain, counted from 0, had the last word about each message of the batch that was judged
-    /// last. Shorter where it was the first one for the others: empty mostly. Of a message that all filters accepted
-    /// it says nothing.
+    /// Takes, for each message of the last batch, the zero-based index of the filter that decided it. Missing
+    /// entries mean the first filter, so the vector is usually empty. The entry of a message that all filters
+    /// accepted has no meaning.
     pub fn decided_by(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.decided_by)
     }
@@ -126,12 +126,12 @@ impl Worker {
         self.decided_by = decided_by;
     }
 
-    /// Keeps what a filter said of a batch, if its candidate wants it.
+    /// Stores a filter's verdicts for its candidate, if there are any.
     pub(crate) fn note(&mut self, asked: Option<Asked>) {
         self.asked.extend(asked);
     }
 
-    /// What was said of the messages from `end` on will be said again.
+    /// Drops the stored verdicts from row `end` onwards, because those messages will be evaluated again.
     pub(crate) fn forget_asked_from(&mut self, end: u32) {
         self.asked.iter_mut().for_each(|asked| asked.end_at(end));
     }
@@ -141,7 +141,7 @@ impl Worker {
         self.decided_by.clear();
     }
 
-    /// Tells the watch that a call of this filter begins.
+    /// Tells the watchdog that a call of this filter begins.
     pub(crate) fn beat(&self, filter: &Configured) {
         if let Some(seat) = &self.seat {
             seat.beat(filter.id());
@@ -152,15 +152,15 @@ impl Worker {
         self.instances.clear();
     }
 
-    /// The warm instance of that id, if there is one; it is the caller's.
+    /// Takes the cached instance with this ID, if there is one.
     pub(crate) fn take(&mut self, id: u64) -> Option<Box<dyn MessageFilter>> {
         self.instances.get_mut(&id)?.instance.take()
     }
 
-    /// Keeps an instance for the next batch, and lets those go whose version has gone.
+    /// Caches an instance for the next batch, and drops the instances of unloaded versions.
     pub(crate) fn keep(&mut self, of: &Arc<Configured>, instance: Box<dyn MessageFilter>) {
         self.uses += 1;
-        // Its place stays between calls: the count of references is shared by all threads.
+        // The entry persists between calls to avoid updating a reference count that all threads share.
         let new = || Warm { instance: None, of: Arc::downgrade(of), last_use: 0 };
         let warm = self.instances.entry(of.id()).or_insert_with(new);
         (warm.instance, warm.last_use) = (Some(instance), self.uses);
@@ -171,7 +171,7 @@ impl Worker {
         }
     }
 
-    /// Lets the instances go whose version has gone.
+    /// Drops the instances of unloaded versions.
     pub(super) fn forget_gone(&mut self) {
         self.instances.retain(|_, warm| warm.of.strong_count() > 0);
     }

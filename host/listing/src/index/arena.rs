@@ -1,4 +1,4 @@
-//! Many short texts in one piece of memory, in order, each with a comma behind it.
+//! String arena: many short strings stored in order in one buffer, each followed by a comma.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -7,24 +7,26 @@ use prefetch_index::prefetch_index;
 
 use crate::names::Buffer;
 
-/// Texts by rank. Five bytes each beside their own.
+/// Strings indexed by rank, with an overhead of five bytes each.
 ///
-/// They lie joined with commas, as the hash of a list takes them, so that neighbours are copied and hashed
-/// as one.
+/// They are stored joined by commas, the format that the topic list hash uses, so that adjacent strings can
+/// be copied and hashed in one operation.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
     joined: String,
-    /// Where each text begins, counted from its block's base; one more for the end of the last.
+    /// Start offset of each string relative to its block's base, plus one entry for the end of the last
+    /// string.
     starts: Vec<u32>,
-    /// Where each block of [`BLOCK`] texts begins. A block has less than 4 GiB: a name has 4096 bytes.
+    /// Start offset of each block of [`BLOCK_LEN`] strings. A block is under 4 GiB, because a name has at
+    /// most 4096 bytes.
     bases: Vec<u64>,
 }
 
-/// Texts far apart are each a wait for memory. So the one that comes this many later is asked for while one is copied; to
-/// look further ahead brought nothing more.
+/// Prefetch distance, in ranges. Scattered strings each cause a cache miss. A larger distance gives no
+/// further gain.
 const AHEAD: usize = 32;
 
-/// Texts in a block.
+/// Number of strings per block.
 const BLOCK: u32 = 1 << 16;
 
 impl Arena {
@@ -34,7 +36,7 @@ impl Arena {
         Self { joined: String::with_capacity(bytes + texts), starts, bases: vec![0] }
     }
 
-    /// Adds a text at the end; that it belongs there is for the caller to know.
+    /// Appends a string. The caller is responsible for the order.
     pub(crate) fn push(&mut self, text: &str) {
         if self.starts.is_empty() {
             *self = Self::with_capacity(0, 0);
@@ -46,7 +48,7 @@ impl Arena {
             self.bases.push(end);
         }
         let base = self.bases.last().copied().unwrap_or(0);
-        self.starts.push(u32::try_from(end - base).expect("a block of names has less than 4 GiB"));
+        self.starts.push(u32::try_from(end - base).expect("a block of names is under 4 GiB"));
     }
 
     pub(crate) fn shrink(&mut self) {
@@ -54,23 +56,23 @@ impl Arena {
         self.starts.shrink_to_fit();
     }
 
-    /// How many texts there are.
+    /// Returns the number of strings.
     pub(crate) fn len(&self) -> u32 {
-        u32::try_from(self.starts.len().saturating_sub(1)).expect("ranks are 32 bits")
+        u32::try_from(self.starts.len().saturating_sub(1)).expect("ranks fit in u32")
     }
 
     fn start(&self, rank: u32) -> usize {
         let Some(start) = self.starts.get(rank as usize) else { return 0 };
         let base = self.bases[(rank / BLOCK) as usize];
-        usize::try_from(base).expect("it lies in memory") + *start as usize
+        usize::try_from(base).expect("an in-memory offset fits in usize") + *start as usize
     }
 
-    /// The text of a rank that is there.
+    /// Returns the string at `rank`, which must exist.
     pub(crate) fn get(&self, rank: u32) -> &str {
         &self.joined[self.start(rank)..self.start(rank + 1) - 1]
     }
 
-    /// Where the texts of some ranks lie, each with its comma.
+    /// Returns the byte span of each range of ranks, including the commas.
     pub(crate) fn spans(&self, ranks: &[Range<u32>]) -> Vec<Range<usize>> {
         let of = |(at, of): (usize, &Range<u32>)| {
             if let Some(later) = ranks.get(at + AHEAD) {
@@ -81,18 +83,19 @@ impl Arena {
         ranks.iter().enumerate().map(of).collect()
     }
 
-    /// Writes the texts of some ranks, of which it is known where they lie, behind each other, and where each ends.
+    /// Appends the strings of `ranks`, whose byte spans are `spans`, to the buffer and records where each
+    /// ends.
     pub(crate) fn copy(&self, ranks: &[Range<u32>], spans: &[Range<usize>], to: &mut Buffer) {
         for (at, (ranks, span)) in ranks.iter().zip(spans).enumerate() {
             if let Some(later) = spans.get(at + AHEAD) {
                 prefetch_index(self.joined.as_bytes(), later.start);
-                // Most are shorter than a cache line, and many of those lie in two.
+                // Most names are shorter than a cache line, but many straddle two.
                 prefetch_index(self.joined.as_bytes(), later.end - 1);
             }
             let begin = to.joined.len();
             to.joined.push_str(&self.joined[span.clone()]);
             if ranks.len() == 1 {
-                // What a set of few among many comes to.
+                // The common case for a sparse set.
                 to.ends.push(to.joined.len() - 1);
             } else {
                 let ends =
@@ -102,24 +105,25 @@ impl Arena {
         }
     }
 
-    /// How many bytes the texts of some ranks have, each with its comma.
+    /// Returns the total length of the strings of `ranks`, including the commas.
     pub(crate) fn bytes(&self, ranks: Range<u32>) -> usize {
         self.start(ranks.end) - self.start(ranks.start)
     }
 
-    /// The first rank in `within` whose text is not before `text`; the end of `within` if all are.
+    /// Returns the first rank in `within` whose string is not less than `text`, or the end of `within` if
+    /// there is none.
     pub(crate) fn lower_bound(&self, within: Range<u32>, text: &[u8]) -> u32 {
         self.partition_point(within, |known| known < text)
     }
 
-    /// The ranks in `within` whose texts begin with `prefix`.
+    /// Returns the ranks in `within` whose strings start with `prefix`.
     pub(crate) fn beginning_with(&self, within: Range<u32>, prefix: &[u8]) -> Range<u32> {
         let first = self.lower_bound(within.clone(), prefix);
         let end = self.partition_point(first..within.end, |known| known.starts_with(prefix));
         first..end
     }
 
-    /// The rank of a text.
+    /// Returns the rank of a string.
     pub(crate) fn find(&self, text: &str) -> Option<u32> {
         let at = self.lower_bound(0..self.len(), text.as_bytes());
         (at < self.len() && self.get(at).cmp(text) == Ordering::Equal).then_some(at)
@@ -139,7 +143,7 @@ impl Arena {
         start
     }
 
-    /// What it takes, in bytes.
+    /// Returns the memory use in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.joined.capacity() + self.starts.capacity() * 4 + self.bases.capacity() * 8
     }

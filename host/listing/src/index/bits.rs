@@ -1,10 +1,10 @@
-//! Ranks as one bit for each topic: what many of them have.
+//! Dense bitset of ranks, for property values that many topics share.
 
 use std::ops::Range;
 
 use roaring::RoaringBitmap;
 
-/// A set of ranks. What several sets have in common is found at some 64 topics a nanosecond.
+/// A set of ranks with one bit per topic. Intersection processes about 64 topics per nanosecond.
 #[derive(Debug)]
 pub(crate) struct Bits {
     words: Box<[u64]>,
@@ -14,7 +14,7 @@ pub(crate) struct Bits {
 const BITS: u32 = u64::BITS;
 
 impl Bits {
-    /// Of ranks that are in order.
+    /// Creates a set from sorted ranks.
     pub(crate) fn new(ranks: &[u32]) -> Self {
         let words = ranks.last().map_or(0, |last| last / BITS + 1);
         let mut words = vec![0; words as usize].into_boxed_slice();
@@ -24,7 +24,7 @@ impl Bits {
         Self { words, len: ranks.len() }
     }
 
-    /// How many there are.
+    /// Returns the number of ranks.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -33,9 +33,9 @@ impl Bits {
         self.words.get((rank / BITS) as usize).is_some_and(|word| word >> (rank % BITS) & 1 == 1)
     }
 
-    /// The ranks of `within` that lie in all of these sets, in order; there is at least one set.
+    /// Returns the sorted ranks in `within` that are in all of the sets. There must be at least one set.
     pub(crate) fn common(sets: &[&Self], within: Range<u32>) -> Vec<u32> {
-        // Pieces of this many words stay in the nearest cache.
+        // A chunk of this many words fits in the L1 cache.
         const PIECE: usize = 512;
         let mut found = Vec::new();
         let Some((first, others)) = sets.split_first() else { return found };
@@ -55,7 +55,8 @@ impl Bits {
             found.resize(next + 2 * words.len(), 0);
             for (word, number) in words.iter().zip(at as u32..) {
                 let (first, second) = (number * BITS, word & word.wrapping_sub(1));
-                // Few have more than two. Whether one has these is not asked: nobody could guess it.
+                // Few words have more than two bits set. Write two ranks unconditionally, because a branch
+                // would be unpredictable.
                 found[next] = first + word.trailing_zeros();
                 found[next + 1] = first + second.trailing_zeros();
                 next += usize::from(*word != 0) + usize::from(second != 0);
@@ -72,24 +73,24 @@ impl Bits {
             found.truncate(next);
             at += words.len();
         }
-        // Its ends may lie within a word.
+        // The bounds of the range may fall within a word.
         found.truncate(found.partition_point(|rank| *rank < within.end));
         found.drain(..found.partition_point(|rank| *rank < within.start));
         found
     }
 
-    /// All of them, in order.
+    /// Returns all ranks in order.
     pub(crate) fn ranks(&self) -> Vec<u32> {
         Self::common(&[self], 0..u32::MAX)
     }
 
-    /// The same set as listers combine it.
+    /// Converts the set to the bitmap type that listers use.
     pub(crate) fn to_bitmap(&self) -> RoaringBitmap {
         let bytes: Vec<u8> = self.words.iter().flat_map(|word| word.to_le_bytes()).collect();
         RoaringBitmap::from_lsb0_bytes(0, &bytes)
     }
 
-    /// What it takes, in bytes.
+    /// Returns the memory use in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.words.len() * size_of::<u64>()
     }
@@ -109,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_sets_have_in_common(sets in proptest::collection::vec(ranks(), 1..4), start in 0_u32..40_000, length in 0_u32..40_000) {
+        fn intersection_matches_btree_set(sets in proptest::collection::vec(ranks(), 1..4), start in 0_u32..40_000, length in 0_u32..40_000) {
             let within = start..start + length;
             let bits: Vec<Bits> =
                 sets.iter().map(|set| Bits::new(&set.iter().copied().collect::<Vec<_>>())).collect();

@@ -1,8 +1,8 @@
-//! Who has which property: for each key, its values, and for each value the ranks that have it.
+//! Inverted index of topic properties: for each key and value, the ranks of the topics that have it.
 //!
-//! A value that many topics have is a bit for each of them, a less frequent one a roaring bitmap. A key may also have
-//! a value of its own for each topic (an owner, a serial number); a bitmap each would take some 200 bytes a topic, so
-//! values of few topics lie in order in one piece, with their ranks beside them.
+//! A very common value uses a dense bitset, and a less common one a roaring bitmap. A key may also have a
+//! distinct value per topic (an owner or a serial number). A bitmap for each would take about 200 bytes per
+//! topic, so rare values are stored sorted in an arena, with their ranks in a separate array.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,13 +14,14 @@ use roaring::RoaringBitmap;
 use super::arena::Arena;
 use super::bits::Bits;
 
-/// A value that fewer topics have is a rare one.
+/// A value is rare if fewer than this many topics have it.
 const RARE: usize = 64;
 
-/// A value that one in so many topics has is a bit for each topic: no more than twice what a roaring bitmap would take.
+/// A value that at least one in this many topics has uses a dense bitset, which is at most twice the size of
+/// a roaring bitmap.
 const DENSE: usize = 32;
 
-/// All properties of a segment. Keys and values take their bytes once.
+/// The property index of a segment. Each key and value is stored once.
 #[derive(Debug, Default)]
 pub(crate) struct Postings {
     keys: HashMap<Box<str>, Values>,
@@ -29,22 +30,22 @@ pub(crate) struct Postings {
 #[derive(Debug, Default)]
 struct Values {
     frequent: HashMap<Box<str>, Frequent>,
-    /// Rare values in order, where the ranks of each begin, and those ranks; twelve bytes a value and topic
-    /// at most, beside the value's own.
+    /// The sorted rare values, the start of each value's ranks, and those ranks. At most twelve bytes per
+    /// value and topic, plus the value itself.
     rare: Arena,
     starts: Vec<u32>,
     ranks: Vec<u32>,
 }
 
-/// The ranks that have a value.
+/// The ranks of the topics that have a frequent value.
 #[derive(Debug)]
 enum Frequent {
-    /// The bitmap is made when a lister asks for it.
+    /// The bitmap is built when a lister first requests it.
     Bits(Bits, OnceLock<Arc<RoaringBitmap>>),
     Bitmap(Arc<RoaringBitmap>),
 }
 
-/// The same, to be combined with others.
+/// A borrowed posting list in any representation, for intersections.
 enum Found<'a> {
     Bits(&'a Bits),
     Bitmap(&'a RoaringBitmap),
@@ -52,7 +53,7 @@ enum Found<'a> {
 }
 
 impl Frequent {
-    /// Of ranks in order, among so many topics.
+    /// Creates a posting list from sorted ranks, in a segment of `topics` topics.
     fn new(ranks: Vec<u32>, topics: usize) -> Self {
         if ranks.len() >= topics / DENSE {
             return Self::Bits(Bits::new(&ranks), OnceLock::new());
@@ -75,7 +76,7 @@ impl Frequent {
         }
     }
 
-    /// All of them, in order.
+    /// Returns all ranks in order.
     fn ranks(&self) -> Vec<u32> {
         match self {
             Self::Bits(bits, _) => bits.ranks(),
@@ -120,7 +121,7 @@ impl Found<'_> {
 }
 
 impl Postings {
-    /// The ranks of `within` that have all of some properties, in order.
+    /// Returns the sorted ranks in `within` that have all of the properties.
     pub(crate) fn having(&self, properties: &BTreeMap<String, String>, within: Range<u32>) -> Vec<u32> {
         let found: Option<Vec<_>> = properties.iter().map(|(key, value)| self.find(key, value)).collect();
         let Some(mut found) = found else { return Vec::new() };
@@ -133,13 +134,13 @@ impl Postings {
             return Bits::common(&bits, within);
         }
         found.sort_by_key(Found::len);
-        let (fewest, others) = found.split_first().expect("without any, all are bits");
+        let (fewest, others) = found.split_first().expect("an empty property list takes the bitset path");
         let mut ranks = fewest.within(within);
         ranks.retain(|rank| others.iter().all(|other| other.contains(*rank)));
         ranks
     }
 
-    /// How many ranks have the least frequent of some properties, of which there is one at least.
+    /// Returns the number of topics with the rarest of the properties, of which there must be at least one.
     pub(crate) fn fewest(&self, properties: &BTreeMap<String, String>) -> u64 {
         let lengths =
             properties.iter().map(|(key, value)| self.find(key, value).map_or(0, |found| found.len()));
@@ -154,7 +155,7 @@ impl Postings {
         }
     }
 
-    /// The ranks that have a property; shared if there are many.
+    /// Returns the ranks that have a property. The bitmap of a frequent value is shared.
     pub(crate) fn get(&self, key: &str, value: &str) -> Option<Arc<RoaringBitmap>> {
         let values = self.keys.get(key)?;
         if let Some(frequent) = values.frequent.get(value) {
@@ -164,12 +165,12 @@ impl Postings {
         Some(Arc::new(ranks.iter().copied().collect()))
     }
 
-    /// Whether a rank has a property.
+    /// Returns whether a rank has a property.
     pub(crate) fn has(&self, key: &str, value: &str, rank: u32) -> bool {
         self.find(key, value).is_some_and(|found| found.contains(rank))
     }
 
-    /// What it takes, in bytes, about: a bitmap counts as it would be written.
+    /// Returns the approximate memory use in bytes. A bitmap counts at its serialized size.
     pub(crate) fn memory(&self) -> usize {
         let values = self.keys.values().map(|values| {
             let frequent = values.frequent.iter();
@@ -199,7 +200,7 @@ impl Values {
         rare.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for (value, ranks) in rare {
             values.rare.push(&value);
-            values.starts.push(u32::try_from(values.ranks.len()).expect("fewer than ranks are"));
+            values.starts.push(u32::try_from(values.ranks.len()).expect("the number of ranks fits in u32"));
             values.ranks.extend(ranks);
         }
         values.rare.shrink();
@@ -209,7 +210,7 @@ impl Values {
     }
 }
 
-/// Collects the properties of topics that come in the order of their ranks.
+/// Builds [`Postings`] from topics that are added in rank order.
 #[derive(Default)]
 pub(crate) struct Collecting {
     keys: HashMap<String, HashMap<String, Vec<u32>>>,
@@ -220,8 +221,8 @@ impl Collecting {
         self.keys.entry_ref(key).or_default().entry_ref(value).or_default().push(rank);
     }
 
-    /// Adds what a segment has, its ranks become others: those of `new` by old rank, if it is one.
-    /// The new ranks of several segments come mixed.
+    /// Adds a segment's postings, mapping each old rank through `remap` and dropping those that map to
+    /// `None`. The new ranks of several segments may interleave.
     pub(crate) fn extend(&mut self, postings: &Postings, new: impl Fn(u32) -> Option<u32>) {
         for (key, values) in &postings.keys {
             let all = self.keys.entry_ref(&**key).or_default();
@@ -238,11 +239,11 @@ impl Collecting {
         }
     }
 
-    /// Of a segment that has so many topics.
+    /// Builds the postings for a segment of `topics` topics.
     pub(crate) fn finish(self, topics: usize) -> Postings {
         let keys = self.keys.into_iter().filter_map(|(key, mut values)| {
             values.retain(|_, ranks| {
-                // Those of one segment are in order; of several, each segment's are.
+                // The ranks are sorted only within each source segment.
                 ranks.sort();
                 !ranks.is_empty()
             });

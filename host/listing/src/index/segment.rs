@@ -1,4 +1,4 @@
-//! Topics of a namespace that do not change any more: names in order, and what there is to know of each.
+//! Immutable index segment: the sorted topic names of a namespace, and their metadata.
 
 use roaring::RoaringBitmap;
 use weir_extension::TopicName;
@@ -7,49 +7,50 @@ use super::arena::Arena;
 use super::postings::{Collecting, Postings};
 use crate::properties::Properties;
 
-/// What there is to know of a topic, beside its name.
+/// A topic's metadata.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Topic {
     pub(crate) partitions: Option<u32>,
     pub(crate) properties: Properties,
 }
 
-/// Topics by rank, their place in the order of their full names' bytes: `non-persistent://` ones come first.
+/// Topics indexed by rank, which is their position in the byte order of full names. `non-persistent://`
+/// topics come first.
 ///
-/// Beside its name, a topic takes seven bytes (a comma, a start, the number of its properties), four if it is
-/// partitioned, and for each property two bytes for a value of few, or a bit for each value of many. Values that only a few topics have take more, and their own bytes
-/// ([`Postings`]).
+/// In addition to its name, a topic takes seven bytes (a comma, an offset and its property count), and four
+/// more if it is partitioned. Each property takes two bytes for a less common value, or one bit for each very
+/// common value. Rare values take more, plus the value itself ([`Postings`]).
 #[derive(Debug, Default)]
 pub(crate) struct Segment {
     pub(crate) names: Arena,
     /// The rank of the first `persistent://` name.
     pub(crate) first_persistent: u32,
-    /// Those that are partitioned, and how many partitions each has, in their order.
+    /// The ranks of partitioned topics, and their partition counts in the same order.
     pub(crate) partitioned: RoaringBitmap,
     partitions: Vec<u32>,
     n_properties: Vec<u16>,
     pub(crate) postings: Postings,
-    /// Those that stand in no listing.
+    /// The ranks of system topics, which listings omit.
     pub(crate) system: RoaringBitmap,
-    /// There may be names whose order by UTF-16 units is another one.
+    /// Set if a name has a character above U+FFFF, so that UTF-16 order may differ from byte order.
     pub(crate) astral: bool,
 }
 
 impl Segment {
-    /// A segment of topics that come in the order of their names, each once.
+    /// Builds a segment from topics that are sorted by name and distinct.
     pub(crate) fn new<'a>(topics: impl IntoIterator<Item = (&'a TopicName, &'a Topic)>) -> Self {
         let mut growing = Growing::default();
         topics.into_iter().for_each(|(name, topic)| growing.push(name, topic));
         growing.finish()
     }
 
-    /// Whether all names of another one come later.
+    /// Returns whether all names of `other` sort after those of this segment.
     fn is_before(&self, other: &Self) -> bool {
         self.len() == 0 || other.len() == 0 || self.names.get(self.len() - 1) < other.names.get(0)
     }
 
-    /// The topics of several segments, of which later ones hide earlier ones, without those in `gone`, by
-    /// segment. Takes time in proportion to topics and properties.
+    /// Merges segments, each given with its hidden ranks, which are left out. Later segments override earlier
+    /// ones. Takes time linear in the topics and properties.
     pub(crate) fn merged(segments: &[(&Self, &RoaringBitmap)]) -> Self {
         let topics: usize = segments.iter().map(|(segment, _)| segment.len() as usize).sum();
         let bytes = segments.iter().map(|(segment, _)| segment.names.bytes(0..segment.len())).sum();
@@ -111,12 +112,12 @@ impl Segment {
         self
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub(crate) fn len(&self) -> u32 {
         self.names.len()
     }
 
-    /// How many partitions a topic has; `None` if it is not partitioned.
+    /// Returns a topic's partition count, or `None` if it is not partitioned.
     pub(crate) fn partitions(&self, rank: u32) -> Option<u32> {
         if !self.partitioned.contains(rank) {
             return None;
@@ -125,14 +126,14 @@ impl Segment {
         self.partitions.get(at).copied()
     }
 
-    /// Whether this is what is known of a topic.
+    /// Returns whether the stored metadata at `rank` equals `topic`.
     pub(crate) fn is(&self, rank: u32, topic: &Topic) -> bool {
         self.partitions(rank) == topic.partitions
             && self.n_properties[rank as usize] == count(topic)
             && topic.properties.iter().all(|(key, value)| self.postings.has(key, value, rank))
     }
 
-    /// What it takes, in bytes, about.
+    /// Returns the approximate memory use in bytes.
     pub(crate) fn memory(&self) -> usize {
         let columns = self.partitions.capacity() * 4 + self.n_properties.capacity() * 2;
         let bitmaps = self.partitioned.serialized_size() + self.system.serialized_size();
@@ -140,7 +141,7 @@ impl Segment {
     }
 }
 
-/// A segment in the making.
+/// Builds a segment from topics in sorted order.
 #[derive(Default)]
 pub(crate) struct Growing {
     segment: Segment,
@@ -148,7 +149,7 @@ pub(crate) struct Growing {
 }
 
 impl Growing {
-    /// Adds a topic whose name comes after the [last](Self::last).
+    /// Adds a topic whose name sorts after the [last](Self::last) one.
     pub(crate) fn push(&mut self, name: &TopicName, topic: &Topic) {
         let rank = self.segment.push(name.as_str(), topic.partitions, count(topic), name.is_system());
         for (key, value) in topic.properties.iter() {
@@ -156,7 +157,7 @@ impl Growing {
         }
     }
 
-    /// The last topic's name.
+    /// Returns the name of the last topic.
     pub(crate) fn last(&self) -> Option<&str> {
         self.segment.len().checked_sub(1).map(|rank| self.segment.names.get(rank))
     }
@@ -166,15 +167,15 @@ impl Growing {
     }
 }
 
-/// In a map from old ranks to new ones: no longer there.
+/// Marks a removed topic in a map from old to new ranks.
 const GONE: u32 = u32::MAX;
 
-/// Whether a name has a character beyond U+FFFF; others keep their order in UTF-16.
+/// Returns whether a name has a character above U+FFFF. Other names have the same order in UTF-8 and UTF-16.
 pub(crate) fn is_astral(name: &str) -> bool {
     name.bytes().any(|byte| byte >= 0xF0)
 }
 
-/// More properties than fit are as good as that: the broker takes a thousand.
+/// Returns the number of properties, saturating at `u16::MAX`. The broker allows only a thousand.
 fn count(topic: &Topic) -> u16 {
     u16::try_from(topic.properties.len()).unwrap_or(u16::MAX)
 }

@@ -1,7 +1,8 @@
-//! A namespace's topics at one moment: one large segment, and a few small ones of what changed since.
+//! Snapshot of a namespace's topics: one large segment and a few small ones with later changes.
 //!
-//! A topic's *id* is its rank in its segment, behind all topics of the segments before: so sets over the large
-//! segment are shared and never moved. A later segment hides what earlier ones say of the same topic.
+//! A topic's *ID* is its rank in its segment plus the number of topics in all earlier segments. Sets over the
+//! large segment can therefore be shared without shifting. A later segment hides the entries of earlier
+//! segments for the same topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,36 +13,36 @@ use weir_extension::{Mode, TopicName};
 
 use super::segment::{Segment, Topic};
 
-/// A segment is merged into the next one if it has no more than this many times its topics. So there are
-/// as many small segments as the logarithm of the changes, and a topic is merged as many times.
+/// A segment is merged with the next one if it has at most this many times as many topics. The number of
+/// small segments, and of merges per topic, is therefore logarithmic in the number of changes.
 const RATIO: u32 = 4;
 
-/// The most topics that are merged where somebody waits for it: some milliseconds.
+/// Maximum number of topics that are merged synchronously, which takes a few milliseconds.
 const INLINE_TOPICS: u32 = 1 << 14;
 
-/// Beside the large segment there may be this many topics, or a [`SHARE`]th of it, before all are merged
-/// in the background.
+/// A background merge starts when the small segments exceed both this many topics and the size of the large
+/// segment divided by [`DELTA_DIVISOR`].
 const DELTA_TOPICS: u32 = 10_000;
 const SHARE: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
-    /// Of the namespace, when it was made.
+    /// The namespace's version when the snapshot was built.
     pub(crate) version: u64,
     parts: Vec<Part>,
-    /// How many parts are being merged in the background; they are the first ones.
+    /// Number of leading parts that are being merged in the background.
     merging: usize,
-    /// The ids of a mode's topics, by mode.
+    /// Cached IDs of all topics, for each mode.
     all: [OnceLock<Arc<RoaringBitmap>>; 3],
 }
 
-/// A segment with its place.
+/// A segment and its position in a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) segment: Arc<Segment>,
-    /// Names that this segment says are gone; later than all that earlier ones say.
+    /// Names that this segment deletes from earlier segments.
     removed: Arc<Vec<TopicName>>,
-    /// The id of rank 0.
+    /// The ID of rank 0.
     pub(crate) first: u32,
     /// The ranks that later segments hide.
     pub(crate) gone: Arc<RoaringBitmap>,
@@ -53,7 +54,7 @@ impl Part {
         Self { segment, removed, first: 0, gone: Arc::default() }
     }
 
-    /// The ranks of a mode, hidden ones among them.
+    /// Returns the ranks of a mode, including hidden ones.
     pub(crate) fn range(&self, mode: Mode) -> Range<u32> {
         let (first, end) = (self.segment.first_persistent, self.segment.len());
         match mode {
@@ -67,7 +68,7 @@ impl Part {
         self.segment.len() + u32::try_from(self.removed.len()).unwrap_or(u32::MAX)
     }
 
-    /// Hides what a later part speaks of.
+    /// Hides the topics that a later part replaces or removes.
     fn hide(&mut self, later: &Self) {
         let names = (0..later.segment.len()).map(|rank| later.segment.names.get(rank));
         let hidden = names.chain(later.removed.iter().map(TopicName::as_str));
@@ -79,7 +80,7 @@ impl Part {
 }
 
 impl Snapshot {
-    /// This one and a segment that hides what this one says of the same topics.
+    /// Returns this snapshot plus a segment that overrides its entries for the same topics.
     pub(crate) fn loaded(&self, segment: Segment, version: u64) -> Self {
         let new = Part::new(segment, Vec::new());
         let mut parts = self.parts.clone();
@@ -99,8 +100,8 @@ impl Snapshot {
         Self { version, parts, merging, all: Default::default() }
     }
 
-    /// This one and what has changed since, `None` for what was removed. Takes time in proportion to the
-    /// changes, and now and then to some of those before.
+    /// Returns this snapshot with `changes` applied, where `None` is a removal. Takes time linear in the
+    /// changes, plus occasional merges of earlier ones.
     pub(crate) fn changed(&self, changes: &BTreeMap<TopicName, Option<Topic>>, version: u64) -> Self {
         let live = changes.iter().filter_map(|(name, topic)| Some((name, topic.as_ref()?)));
         let removed = changes.iter().filter(|(_, topic)| topic.is_none()).map(|(name, _)| name.clone());
@@ -122,24 +123,25 @@ impl Snapshot {
         Self::placed(parts, self.merging, version)
     }
 
-    /// Whether the small segments have become large enough to be merged with the large one, and nobody does.
+    /// Returns whether the small segments are large enough to merge with the large one, and no merge is
+    /// running.
     pub(crate) fn wants_merging(&self) -> bool {
         let Some((large, small)) = self.parts.split_first() else { return false };
         let small = small.iter().fold(0_u32, |sum, part| sum.saturating_add(part.says()));
         self.merging == 0 && small > DELTA_TOPICS.max(large.segment.len() / SHARE)
     }
 
-    /// The same with its segments marked: they will be what [`merged`](Self::merged) was made of.
+    /// Returns a copy with all segments marked as the input of [`merged`](Self::merged).
     pub(crate) fn begin_merging(&self) -> Self {
         Self::placed(self.parts.clone(), self.parts.len(), self.version)
     }
 
-    /// All that is marked, as one. Takes time in proportion to it: some 0.3 µs a topic.
+    /// Merges the marked segments into one, at about 0.3 µs per topic.
     pub(crate) fn merged(&self) -> Part {
         merge(&self.parts[..self.merging], true)
     }
 
-    /// Puts what was merged into the place of what it was made of.
+    /// Replaces the marked segments with their merged result.
     pub(crate) fn end_merging(&self, mut merged: Part) -> Self {
         let later = &self.parts[self.merging..];
         for part in later {
@@ -153,7 +155,7 @@ impl Snapshot {
         &self.parts
     }
 
-    /// The segment and rank of an id; `None` where there is none.
+    /// Returns the part and rank of an ID, or `None` if it is out of range.
     pub(crate) fn part(&self, id: u32) -> Option<(&Part, u32)> {
         let at = self.parts.partition_point(|part| part.first <= id).checked_sub(1)?;
         let part = &self.parts[at];
@@ -161,7 +163,7 @@ impl Snapshot {
         (rank < part.segment.len()).then_some((part, rank))
     }
 
-    /// The id of a base topic.
+    /// Returns the ID of a base topic.
     pub(crate) fn id(&self, name: &str) -> Option<u32> {
         self.parts.iter().rev().find_map(|part| {
             let rank = part.segment.names.find(name).filter(|rank| !part.gone.contains(*rank))?;
@@ -169,13 +171,13 @@ impl Snapshot {
         })
     }
 
-    /// Whether this is what is known of a topic.
+    /// Returns whether the stored metadata of `name` equals `topic`.
     pub(crate) fn is(&self, name: &str, topic: &Topic) -> bool {
         let found = self.id(name).and_then(|id| self.part(id));
         found.is_some_and(|(part, rank)| part.segment.is(rank, topic))
     }
 
-    /// The ids of a mode's topics.
+    /// Returns the IDs of all topics in a mode.
     pub(crate) fn all(&self, mode: Mode) -> &Arc<RoaringBitmap> {
         self.all[mode as usize].get_or_init(|| {
             let mut all = RoaringBitmap::new();
@@ -188,7 +190,8 @@ impl Snapshot {
         })
     }
 
-    /// The ids of a mode's topics that have a property. Shared as it lies, when nothing has to be taken out.
+    /// Returns the IDs of the topics in a mode that have a property. Shares the stored bitmap if nothing must
+    /// be removed from it.
     pub(crate) fn with_property(&self, mode: Mode, key: &str, value: &str) -> Arc<RoaringBitmap> {
         if let [part] = &self.parts[..]
             && part.range(mode) == (0..part.segment.len())
@@ -210,14 +213,14 @@ impl Snapshot {
             } else {
                 found
                     .append(ranks.iter().map(|rank| part.first + rank))
-                    .expect("later parts have larger ids");
+                    .expect("later parts have larger IDs");
             }
         }
         self.show(&mut found);
         Arc::new(found)
     }
 
-    /// Takes out what is hidden.
+    /// Removes hidden topics from a set of IDs.
     pub(crate) fn show(&self, ids: &mut RoaringBitmap) {
         for part in &self.parts {
             if part.gone.is_empty() {
@@ -233,18 +236,19 @@ impl Snapshot {
         }
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub(crate) fn len(&self) -> u64 {
         self.parts.iter().map(|part| u64::from(part.segment.len()) - part.gone.len()).sum()
     }
 
-    /// What it takes, in bytes, about.
+    /// Returns the approximate memory use in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.parts.iter().map(|part| part.segment.memory() + part.gone.serialized_size()).sum()
     }
 }
 
-/// Neighbours as one. The first of all has nothing before it that could be removed.
+/// Merges adjacent parts. If they start the snapshot, their removals are dropped, because no earlier segment
+/// exists.
 fn merge(parts: &[Part], is_first: bool) -> Part {
     let segments: Vec<_> = parts.iter().map(|part| (&*part.segment, &*part.gone)).collect();
     let segment = Segment::merged(&segments);

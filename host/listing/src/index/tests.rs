@@ -25,7 +25,7 @@ fn index(topics: &[(&str, &[(&str, &str)])]) -> Index {
     index
 }
 
-/// The names of a set, without the domain and namespace that all have.
+/// Asserts the local names in a set, without the common domain and namespace.
 #[track_caller]
 fn check(topics: &Arc<dyn Topics>, set: &weir_extension::TopicSet, names: &[&str]) {
     let found = topics.names(set, 0, usize::MAX);
@@ -34,7 +34,7 @@ fn check(topics: &Arc<dyn Topics>, set: &weir_extension::TopicSet, names: &[&str
 }
 
 #[test]
-fn a_snapshot_stays_as_it_was() {
+fn snapshot_is_unaffected_by_later_changes() {
     let index = index(&[("a", &[]), ("b", &[])]);
     let before = index.snapshot(&namespace(), Mode::All);
     assert!(index.remove(&topic("a")));
@@ -46,7 +46,7 @@ fn a_snapshot_stays_as_it_was() {
 }
 
 #[test]
-fn the_version_grows_with_changes_only() {
+fn version_increases_only_on_change() {
     let index = index(&[("a", &[("k", "v")])]);
     let version = index.version(&namespace());
     index.put(&topic("a"), None, properties(&[("k", "v")]));
@@ -58,7 +58,7 @@ fn the_version_grows_with_changes_only() {
 }
 
 #[test]
-fn modes_are_domains() {
+fn mode_selects_domain() {
     let index =
         index(&[("a", &[("k", "v")]), ("non-persistent://public/default/n", &[("k", "v")]), ("z", &[])]);
     for (mode, all, with) in [
@@ -74,7 +74,7 @@ fn modes_are_domains() {
 }
 
 #[test]
-fn namespaces_are_apart() {
+fn namespaces_are_isolated() {
     let index = index(&[("a", &[]), ("t/n/b", &[])]);
     let topics = index.snapshot(&NamespaceName::new("t/n").unwrap(), Mode::All);
     check(&topics, &topics.all(), &["b"]);
@@ -86,7 +86,7 @@ fn namespaces_are_apart() {
 }
 
 #[test]
-fn sets_combine() {
+fn set_operations() {
     let index = index(&[
         ("a", &[("env", "prod"), ("region", "west")]),
         ("b", &[("env", "prod"), ("region", "east")]),
@@ -105,7 +105,7 @@ fn sets_combine() {
 }
 
 #[test]
-fn names_come_in_pages() {
+fn names_are_paged() {
     let index = index(&[("a", &[]), ("c", &[]), ("e", &[])]);
     let topics = index.snapshot(&namespace(), Mode::Persistent);
     let local = |names: Vec<String>| -> Vec<String> {
@@ -122,26 +122,26 @@ fn names_come_in_pages() {
 }
 
 #[test]
-fn a_lister_s_own_names_are_bounded() {
+fn custom_names_and_patterns_are_validated() {
     let topics = index(&[]).snapshot(&namespace(), Mode::All);
     let long = "x".repeat(crate::MAX_OWN_NAME_BYTES + 1);
     assert!(topics.named(&[&long]).unwrap_err().contains("4097 bytes"));
     let many = vec!["x"; crate::MAX_OWN_NAMES + 1];
-    assert!(topics.named(&many).unwrap_err().contains("at most 100000"));
+    assert!(topics.named(&many).unwrap_err().contains("the limit is 100000"));
     assert!(topics.matching("(a").unwrap_err().contains("unclosed group"));
     assert!(topics.matching("a++").unwrap_err().contains("possessive"));
 }
 
-/// What a change is in the model: a topic's number, and what becomes of it.
+/// A change in the model: a topic number and its new metadata, or `None` for a removal.
 type Change = (u16, Option<(Option<u32>, u8)>);
 
-/// Names that lie close together and in both domains.
+/// Returns names with common prefixes, in both domains.
 fn numbered(number: u16) -> TopicName {
     let domain = if number.is_multiple_of(5) { "non-persistent" } else { "persistent" };
     topic(&format!("{domain}://public/default/{}-{number}", ["orders", "flights"][usize::from(number % 2)]))
 }
 
-/// A value of few topics and one of many.
+/// Returns properties with both rare and frequent values.
 fn numbered_properties(number: u16, kind: u8) -> BTreeMap<String, String> {
     match kind % 3 {
         0 => BTreeMap::new(),
@@ -149,7 +149,7 @@ fn numbered_properties(number: u16, kind: u8) -> BTreeMap<String, String> {
     }
 }
 
-/// Applies changes and compares with a plain map, now and then.
+/// Applies changes and compares the index with a plain map after each `every` steps.
 fn follows(changes: &[Change], every: usize) {
     let index = Index::default();
     let mut model: BTreeMap<TopicName, (Option<u32>, BTreeMap<String, String>)> = BTreeMap::new();
@@ -182,7 +182,7 @@ fn agrees(index: &Index, model: &BTreeMap<TopicName, (Option<u32>, BTreeMap<Stri
             Mode::NonPersistent => name.as_str().starts_with("non-"),
             Mode::All => true,
         };
-        // A busy machine may take its time.
+        // A long timeout avoids failures on a busy machine.
         let view = index.view(&namespace(), mode).with_patience(Duration::from_secs(600));
         let names = |set: &weir_extension::TopicSet| {
             let pages = (0..).step_by(MAX_PAGE).map(|start| view.names(set, start, usize::MAX));
@@ -225,7 +225,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
     #[test]
-    fn an_index_follows_any_changes(
+    fn index_matches_model_after_any_changes(
         changes in proptest::collection::vec(
             (0..200_u16, proptest::option::weighted(0.7, (proptest::option::of(0..3_u32), 0..6_u8))),
             0..600,
@@ -237,8 +237,8 @@ proptest! {
 }
 
 #[test]
-fn an_index_follows_while_it_is_merged() {
-    // More than are merged in line, so that a thread merges behind; some are removed and made anew meanwhile.
+fn index_matches_model_during_background_merge() {
+    // Enough changes to trigger a background merge, during which more topics are removed and added.
     let index = Index::default();
     let mut model = BTreeMap::new();
     let topics = (0..30_000_u16).map(|n| (numbered(n), None, numbered_properties(n, 1)));
@@ -260,7 +260,7 @@ fn an_index_follows_while_it_is_merged() {
 }
 
 #[test]
-fn values_of_few_some_and_many_topics_have_topics_in_common() {
+fn intersection_across_rare_sparse_and_dense_values() {
     let index = Index::default();
     let pairs = |n: u32| {
         let [few, some, many] = [5000, 100, 3].map(|values| (n.wrapping_mul(7919) % values).to_string());
@@ -289,18 +289,18 @@ fn values_of_few_some_and_many_topics_have_topics_in_common() {
 }
 
 #[test]
-fn values_of_few_topics_take_little() {
+fn rare_values_use_little_memory() {
     let index = Index::default();
     let pairs = |n: u32| properties(&[("serial", &format!("{n:08}")), ("env", "prod")]);
     index.load((0..20_000).map(|n| (topic(&format!("topic-{n:08}")), None, pairs(n))));
     let (bytes, topics) = index.memory(&namespace());
     let name = "persistent://public/default/topic-00000000".len();
     let beside = bytes as f64 / topics as f64 - (name + "00000000".len()) as f64;
-    assert!(beside < 30.0, "{beside} bytes a topic beside its name and serial number");
+    assert!(beside < 30.0, "{beside} bytes per topic, excluding its name and serial number");
 }
 
 #[tokio::test]
-async fn what_comes_while_all_others_go_is_listed() {
+async fn topic_added_during_merge_to_empty_segment_is_listed() {
     let change = |name: &str, is_there: bool| BTreeMap::from([(topic(name), is_there.then(Topic::default))]);
     let index = Index::default();
     let marked = Snapshot::default().changed(&change("a", true), 1).changed(&change("a", false), 2);

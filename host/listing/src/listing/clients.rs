@@ -1,9 +1,10 @@
-//! Properties of clients that do not say them where they count.
+//! Listing properties for clients that cannot send them with a request.
 //!
-//! Clients that send none with a listing (C++, Python, Go, Rust) are given those of a configured rule. A watch has
-//! no properties on the wire at all: it takes those that its client has sent with the listing of the same
-//! namespace and pattern, or the rule's. After a reconnect a client watches without listing first. If its version
-//! cannot send properties, it has none. Otherwise they are unknown until it lists, and that is an error here.
+//! Clients that send no properties with a listing (C++, Python, Go, Rust) get those of a configured rule. The
+//! watch command has no properties at all, so a watch uses those from the client's listing of the same
+//! namespace and pattern, or those of a rule. After a reconnect, a client watches without listing first. If
+//! its version cannot send properties, it has none. Otherwise they are unknown until it lists, and the watch
+//! is rejected.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -16,37 +17,38 @@ use super::{ListError, Query, WatchRequest};
 
 type Properties = BTreeMap<String, String>;
 
-/// `[[listing.rules]]`: properties for clients that send none. The first rule that fits is taken.
+/// `[[listing.rules]]`: properties for clients that send none. The first matching rule applies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Rule {
-    /// The namespace that is asked for; any, if there is none.
+    /// The requested namespace. If unset, any namespace matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<NamespaceName>,
-    /// What the version that the client tells of itself begins with, as in "Pulsar-CPP"; any, if there is none.
+    /// A prefix of the client's version string, such as "Pulsar-CPP". If unset, any client matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_version: Option<String>,
-    /// What the client has said of one of its subscriptions, at least; nothing need be, if there are none. It is known
-    /// once the client has subscribed: what it sees before, the rules behind this one say.
+    /// Properties that one of the client's subscriptions must have. If empty, any client matches. They are
+    /// known only after the client subscribes, and later rules apply until then.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subscription_properties: Properties,
-    /// What the client is taken to have sent.
+    /// The properties to use as if the client had sent them.
     pub properties: Properties,
 }
 
-/// Who asks.
+/// The client that makes a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// Its connection. No two that are open have the same.
+    /// The connection ID, unique among open connections.
     pub connection: u64,
-    /// Its machine. A client may list by one connection and watch by another.
+    /// The client's host. A client may list on one connection and watch on another.
     pub peer: String,
-    /// What it calls itself.
+    /// The version string that the client reports.
     pub version: String,
 }
 
 impl Client {
-    /// Whether this client library sends properties with listings: Java from 4.2.0 (PIP-452), and weir's own.
+    /// Returns whether the client library sends properties with listings: Java from 4.2.0 (PIP-452), and
+    /// weir's own client.
     pub fn can_send_properties(&self) -> bool {
         if let Some(version) = self.version.strip_prefix("weir-") {
             return version.starts_with(|first: char| first.is_ascii_digit());
@@ -57,14 +59,14 @@ impl Client {
     }
 }
 
-/// The most lists that are remembered of one connection, and the most bytes of their properties and patterns.
+/// Maximum number of lists recorded per connection, and maximum total bytes of their properties and patterns.
 const MOST_LISTS: usize = 64;
 const MOST_BYTES: usize = 64 << 10;
 
-/// The most different properties of subscriptions that are remembered of one connection.
+/// Maximum number of distinct subscription property sets recorded per connection.
 const MOST_SUBSCRIPTIONS: usize = 16;
 
-/// What clients have sent, as long as they are there.
+/// The recorded requests of open connections.
 #[derive(Default)]
 pub(super) struct Clients {
     connections: Mutex<HashMap<u64, Remembered>>,
@@ -73,27 +75,29 @@ pub(super) struct Clients {
 struct Remembered {
     client: Client,
     lists: HashMap<(NamespaceName, String), Sent>,
-    /// Digests of the topics that it last asked for by name. They are not in `lists`, because Java asks for every
-    /// partitioned topic in this way.
+    /// Digests of the topics most recently requested by name. They are not in `lists`, because the Java
+    /// client requests every partitioned topic this way.
     named: VecDeque<u64>,
-    /// Properties of its subscriptions.
+    /// The properties of the connection's subscriptions.
     subscriptions: BTreeSet<Properties>,
-    /// Of lists and subscriptions.
+    /// Total size of `lists` and `subscriptions`.
     bytes: usize,
-    /// There were more lists than are remembered.
+    /// Set if a list was not recorded because of the limits.
     is_full: bool,
 }
 
-/// What was sent with the listings of one namespace and pattern.
+/// The properties sent with the listings of one namespace and pattern.
 enum Sent {
-    /// There was none: the client has asked where the list is watched, and would list by this connection, too.
+    /// The client has looked up the pattern on this connection, and would also list on it, but has not yet
+    /// done so.
     Nothing,
     Always(Properties),
     Differently,
 }
 
 impl Rule {
-    /// Whether it is taken wherever the other one would be: behind it that one has no effect.
+    /// Returns whether this rule matches whenever `other` does, so that `other` has no effect if it comes
+    /// later.
     pub fn covers(&self, other: &Self) -> bool {
         let version = self.client_version.as_deref();
         self.namespace.as_ref().is_none_or(|own| other.namespace.as_ref() == Some(own))
@@ -110,17 +114,18 @@ impl Rule {
     }
 }
 
-/// What is part of most patterns and of hardly a name; a dot is part of both.
+/// Characters that occur in most patterns and rarely in names. The dot is omitted because it occurs in both.
 const OF_PATTERNS: &[char] = &['*', '+', '?', '[', '(', '{', '|', '\\', '^', '$'];
 
-/// What RE2 puts a backslash before, where it quotes.
+/// Characters that RE2 escapes with a backslash when quoting.
 const QUOTED: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
-/// The topic whose partitions a listing asks for: by it a Java client finds those of a topic that it was given. Its
-/// pattern is the topic's name, quoted. It sends no properties, whatever the consumer has, and must not be narrowed.
+/// Returns the topic name if the query requests the partitions of one topic. The Java client does this for a
+/// topic that a listing returned. The pattern is the quoted name and the request has no properties, even if
+/// the consumer has some, so the result must not be narrowed.
 ///
-/// Source: Pulsar `PulsarClientImpl.getPartitionsForTopic`. The wire of 4.2.4 has the name as RE2 quotes it, `^a\.b$`;
-/// Java's own way is `^\Qa.b\E$`.
+/// Source: Pulsar `PulsarClientImpl.getPartitionsForTopic`. Version 4.2.4 sends the name quoted by RE2,
+/// `^a\.b$`. Java's own quoting is `^\Qa.b\E$`.
 pub(super) fn named_topic(query: &Query) -> Option<String> {
     quoted_name(query.pattern.as_deref().filter(|_| query.request.properties.is_empty())?)
 }
@@ -148,7 +153,7 @@ fn digest(name: &str) -> u64 {
     hasher.finish()
 }
 
-/// How many bytes properties have.
+/// Returns the total length of the keys and values.
 fn bytes(properties: &Properties) -> usize {
     properties.iter().map(|(key, value)| key.len() + value.len()).sum()
 }
@@ -165,7 +170,7 @@ impl Remembered {
         }
     }
 
-    /// Whether there is room for so many bytes more, which are taken then.
+    /// Reserves `bytes` if they fit within the limit, and returns whether they did.
     fn takes(&mut self, bytes: usize) -> bool {
         let takes = self.bytes + bytes <= MOST_BYTES;
         if takes {
@@ -174,7 +179,7 @@ impl Remembered {
         takes
     }
 
-    /// Remembers a list with so many bytes of properties, if there is room.
+    /// Records a list whose properties have `bytes` bytes, if the limits allow it.
     fn put(&mut self, list: (NamespaceName, String), sent: Sent, bytes: usize) {
         let has_place = self.lists.len() < MOST_LISTS || self.lists.contains_key(&list);
         if has_place && self.takes(list.1.len() + bytes) {
@@ -184,14 +189,14 @@ impl Remembered {
         }
     }
 
-    /// Whether this is another connection of the same client, as far as can be told.
+    /// Returns whether this connection appears to belong to the same client.
     fn is_akin(&self, client: &Client) -> bool {
         self.client.peer == client.peer && self.client.version == client.version
     }
 }
 
 impl Clients {
-    /// Gives a client properties, if it sends none and a rule does.
+    /// Returns the client's own properties or, if it sent none, those of the first matching rule.
     fn given(
         &self,
         rules: &[Rule],
@@ -208,7 +213,7 @@ impl Clients {
         rule.map(|rule| rule.properties.clone()).unwrap_or_default()
     }
 
-    /// Whether one of the client's subscriptions has all these properties.
+    /// Returns whether one of the client's subscriptions has all of these properties.
     fn has_said(&self, client: &Client, wanted: &Properties) -> bool {
         let connections = self.connections.lock();
         let subscriptions = connections.values().filter(|known| known.is_akin(client));
@@ -216,7 +221,7 @@ impl Clients {
         subscriptions.any(|said| wanted.iter().all(|(key, value)| said.get(key) == Some(value)))
     }
 
-    /// Notes what a client says of a subscription, if a rule asks for such things.
+    /// Records a subscription's properties, if any rule matches on subscription properties.
     pub(super) fn subscribes(&self, rules: &[Rule], client: &Client, properties: Properties) {
         if properties.is_empty() || rules.iter().all(|rule| rule.subscription_properties.is_empty()) {
             return;
@@ -231,7 +236,7 @@ impl Clients {
         }
     }
 
-    /// Notes what a client sends, and gives it what it does not.
+    /// Records a listing request, and fills in a rule's properties if it has none.
     pub(super) fn asks(
         &self,
         rules: &[Rule],
@@ -249,7 +254,8 @@ impl Clients {
         Query { request: ListRequest { properties, ..request }, pattern, hash }
     }
 
-    /// Notes that a client lists one topic by its name, without properties. It may watch the same pattern next.
+    /// Records that a client listed one topic by name, without properties. It may watch the same pattern
+    /// next.
     pub(super) fn asks_by_name(&self, client: &Client, name: &str) {
         let mut connections = self.connections.lock();
         let remembered = connections.entry(client.connection).or_insert_with(|| Remembered::new(client));
@@ -259,8 +265,8 @@ impl Clients {
         remembered.named.push_back(digest(name));
     }
 
-    /// Notes that a client asks where a topic is, if that may be a pattern: a Java client does so before it watches,
-    /// by the connection that it lists by.
+    /// Records a lookup whose name may be a pattern. The Java client does such a lookup before it watches, on
+    /// the connection that it lists on.
     ///
     /// Source: Pulsar `TopicsPattern.topicLookupNameForTopicListWatcherPlacement`.
     pub(super) fn looks_up(&self, client: &Client, topic: &TopicName, as_sent: &str) {
@@ -290,10 +296,10 @@ impl Clients {
         }
     }
 
-    /// What a client's watch is to be asked with.
+    /// Builds the request for a client's watch.
     ///
     /// # Errors
-    /// When it cannot be told which properties the client has.
+    /// If the client's properties cannot be determined.
     pub(super) fn watches(
         &self,
         rules: &[Rule],
@@ -308,16 +314,17 @@ impl Clients {
             sent => sent?,
         };
         let (namespace, pattern) = list;
-        // No rule applies to a listing by name either.
+        // As with a listing by name, rules do not apply.
         let properties = if name.is_some() { sent } else { self.given(rules, client, &namespace, sent) };
         Ok(WatchRequest { request: ListRequest { namespace, mode: Mode::Persistent, properties }, pattern })
     }
 
-    /// What the client sent with listings of this namespace and pattern: by this connection, or else by others
-    /// of the same machine and version. `name` is the digest of the name that the pattern quotes, if it quotes one.
+    /// Returns the properties that the client sent when listing this namespace and pattern, on this
+    /// connection or else on others with the same host and version. `name` is the digest of the name that the
+    /// pattern quotes, if any.
     ///
     /// # Errors
-    /// When that is not one thing; or nothing, which a client that has only connected anew may have, too.
+    /// If the listings had different properties, or if there was none, as after a reconnect.
     fn sent(
         &self,
         client: &Client,
@@ -345,7 +352,7 @@ impl Clients {
                 Some(Sent::Always(properties)) if found.is_none_or(|known| known == properties) => {
                     found = Some(properties);
                 }
-                // It may be the one that this client would list by.
+                // This may be the connection on which the client would list.
                 Some(Sent::Nothing) => return Err(ListError::UnlistedWatch { pattern }),
                 Some(Sent::Always(_) | Sent::Differently) => {
                     return Err(ListError::AmbiguousWatch { pattern });
@@ -357,7 +364,7 @@ impl Clients {
         found.cloned().ok_or(ListError::UnlistedWatch { pattern })
     }
 
-    /// Forgets a connection that has ended.
+    /// Drops the state of a closed connection.
     pub(super) fn forget(&self, connection: u64) {
         self.connections.lock().remove(&connection);
     }

@@ -1,19 +1,20 @@
-//! Why there is no answer.
+//! Listing errors.
 
 use std::time::Duration;
 
 use weir_extension::{Broke, ClassName, Unavailable};
 
-/// Why there is no answer. There is never a partial one: clients unsubscribe what vanishes.
+/// Reason that a listing failed. A partial list is never returned, because clients unsubscribe from missing
+/// topics.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListError {
-    /// The lister broke.
-    #[error("lister {class} broke ({broke})")]
+    /// The lister failed.
+    #[error("lister {class} failed ({broke})")]
     Broke {
-        /// Which lister.
+        /// The lister's class.
         class: ClassName,
-        /// How.
+        /// The cause of the failure.
         broke: Broke,
     },
     /// The lister cannot be called.
@@ -22,96 +23,97 @@ pub enum ListError {
     /// The pattern is not a regular expression.
     #[error("pattern {pattern:?} is not a valid regular expression: {reason}")]
     BadPattern {
-        /// The pattern, cut to 200 characters.
+        /// The pattern, truncated to 200 characters.
         pattern: String,
-        /// Where and why.
+        /// The syntax error.
         reason: String,
     },
-    /// The pattern cannot be watched here, though it may be a good one.
+    /// The broker cannot watch this pattern, although it may be valid.
     #[error("pattern {pattern:?} cannot be watched: {reason}")]
     PatternRefused {
-        /// The pattern, cut to 200 characters.
+        /// The pattern, truncated to 200 characters.
         pattern: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Which properties the watch is to have is not certain.
+    /// The watch's properties are ambiguous.
     #[error(
-        "clients like this one have listed {pattern:?} with different properties, so what its watch is to show is \
-         not certain; ask for the topics of the namespace instead"
+        "cannot determine the properties for this watch: clients with the same host and version \
+             listed {pattern:?} with different properties; list the topics of the namespace instead"
     )]
     AmbiguousWatch {
-        /// The pattern, cut to 200 characters.
+        /// The pattern, truncated to 200 characters.
         pattern: String,
     },
-    /// Which properties the watch is to have is not known.
+    /// The watch's properties are unknown.
     #[error(
-        "the client has not listed {pattern:?} since it connected, and what it says of itself comes with a listing; \
-         ask for the topics of the namespace first"
+        "cannot determine the properties for this watch: the client has not listed {pattern:?} since \
+             it connected; list the topics of the namespace first"
     )]
     UnlistedWatch {
-        /// The pattern, cut to 200 characters.
+        /// The pattern, truncated to 200 characters.
         pattern: String,
     },
-    /// Too many different listings are under way.
-    #[error("{limit} listings are under way, no more are taken (listing.max-in-flight)")]
+    /// Too many distinct listings are in flight.
+    #[error("too many listings in flight; the limit is {limit} (listing.max-in-flight)")]
     TooManyListings {
-        /// How many may be.
+        /// The configured limit.
         limit: usize,
     },
     /// The client sent too many properties.
-    #[error("{count} properties were sent, at most {limit} are taken (listing.max-properties)")]
+    #[error("the request has {count} properties; the limit is {limit} (listing.max-properties)")]
     TooManyProperties {
-        /// How many came.
+        /// The number of properties sent.
         count: usize,
-        /// How many may.
+        /// The configured limit.
         limit: usize,
     },
     /// The client sent a property whose key or value is too long.
-    #[error("property {key:?} has {length} bytes, at most {limit} are taken (listing.max-property-length)")]
+    #[error("property {key:?} has {length} bytes; the limit is {limit} (listing.max-property-length)")]
     PropertyTooLong {
-        /// Its key, cut to 200 characters.
+        /// The key, truncated to 200 characters.
         key: String,
-        /// The longer of key and value, in bytes.
+        /// The greater of the key and value lengths, in bytes.
         length: usize,
-        /// How long it may be.
+        /// The configured limit.
         limit: usize,
     },
-    /// The answer would name too many topics.
-    #[error("the answer has {count} topics, at most {limit} are given (listing.max-topics)")]
+    /// The response would contain too many topics.
+    #[error("the list has {count} topics; the limit is {limit} (listing.max-topics)")]
     TooManyTopics {
-        /// How many it would be, at least.
+        /// A lower bound on the number of topics.
         count: usize,
-        /// How many it may be.
+        /// The configured limit.
         limit: usize,
     },
-    /// The answer would take more memory than all answers together may.
-    #[error("the list takes {bytes} bytes, all together may take {limit} ({key})")]
+    /// The response alone exceeds the memory budget.
+    #[error("the list needs {bytes} bytes; the limit for all lists together is {limit} ({key})")]
     AnswerTooLarge {
-        /// How much it would take.
+        /// The memory needed, in bytes.
         bytes: usize,
-        /// How much there is.
+        /// The budget, in bytes.
         limit: usize,
-        /// What configures the limit.
+        /// The configuration key of the budget.
         key: &'static str,
     },
-    /// Too many answers wait for memory.
-    #[error("{limit} answers wait for memory, no more are taken (listing.memory-queue)")]
+    /// Too many responses are waiting for memory.
+    #[error("too many listings are waiting for memory; the limit is {limit} (listing.memory-queue)")]
     TooManyWaiting {
-        /// How many may.
+        /// The configured limit.
         limit: usize,
     },
-    /// Others' answers have taken all memory for too long.
-    #[error("no memory for the list within {} s: all together may take {limit} bytes ({key})", .waited.as_secs_f32())]
+    /// Other responses held the memory budget until the wait timed out.
+    #[error("no memory became available for the list within {} s; the limit for all lists together is \
+         {limit} bytes ({key})", .waited.as_secs_f32())]
     NoRoom {
-        /// How long it has waited.
+        /// The time spent waiting.
         waited: Duration,
-        /// How much there is.
+        /// The budget, in bytes.
         limit: usize,
-        /// What configures the limit.
+        /// The configuration key of the budget.
         key: &'static str,
     },
-    /// The asking ended without an answer: the process is ending, or a fault of weir's that is in the log.
-    #[error("the listing was given up; try again")]
+    /// The listing ended without a result, because of a shutdown or an internal error that was logged.
+    #[error("the listing was aborted; try again")]
     Stopped,
 }

@@ -1,4 +1,4 @@
-//! What a lister's set comes to: the topics that may be named, and which of them one client asked for.
+//! Lister results: the validated topic set, and the selection from it for one client.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,46 +12,46 @@ use super::selection::{Piece, Selection};
 use crate::pattern::Pattern;
 use crate::topics::{DOMAINS, Timer, TooSlow, View, without_domain};
 
-/// The topics of one asking, before patterns. Shared by all who asked for the same.
+/// The topics from one lister call, before patterns are applied. Shared by all coalesced requests.
 pub(super) struct Listed {
     view: Arc<View>,
     ids: Ids,
-    /// Where all of them lie: as the one pattern leaves it that these topics were found for.
+    /// The ID ranges that contain all the topics, if the result was computed for one specific pattern.
     within: Option<Vec<Range<u32>>>,
-    /// Names of the lister's own that are no topics of the snapshot, in order.
+    /// The lister's custom names that are not in the snapshot, sorted.
     own: Arc<Vec<TopicName>>,
-    /// It is all that matches a client's pattern.
+    /// Whether the result is exactly the topics that match the client's pattern.
     filtered: bool,
-    /// Topics of the broker's own are among them.
+    /// Whether system topics are included.
     system: bool,
 }
 
-/// Ids of a snapshot.
+/// A set of topic IDs in a snapshot.
 enum Ids {
     Set(Arc<RoaringBitmap>),
-    /// In order.
+    /// Sorted.
     List(Vec<u32>),
     Having(Search),
 }
 
-/// Topics with all of some properties, found when those of a client are gone through: there may be many.
+/// A property search that is deferred until a client's topics are selected, because the result may be large.
 struct Search {
     properties: BTreeMap<String, String>,
-    /// How many there are, at most.
+    /// Upper bound on the number of matches.
     most: u64,
-    /// In whose stead it is done.
+    /// The built-in lister, in whose metrics the search is counted.
     lister: Arc<Configured>,
 }
 
-/// What has to be gone through for one client, or a piece of it.
+/// The topics to scan for one client, or a chunk of them.
 pub(super) struct Candidates {
     ranges: Vec<Range<u32>>,
-    /// Whether the lister's own names are among them.
+    /// Whether the lister's custom names are included.
     own: bool,
 }
 
 impl Candidates {
-    /// The same in so many pieces of about as many topics, in order; in fewer if there are few topics.
+    /// Splits the candidates into `n` consecutive chunks of similar size, or fewer if there are few topics.
     pub(super) fn pieces(self, n: usize) -> Vec<Self> {
         let topics: usize = self.ranges.iter().map(Range::len).sum();
         let size = u32::try_from(topics.div_ceil(n.max(1))).expect("a namespace has fewer than 2^32 topics");
@@ -65,7 +65,7 @@ impl Candidates {
                 }
                 let next = end.min(start.saturating_add(left));
                 left -= next - start;
-                pieces.last_mut().expect("there is one").ranges.push(start..next);
+                pieces.last_mut().expect("the list starts with one chunk").ranges.push(start..next);
                 start = next;
             }
         }
@@ -74,12 +74,12 @@ impl Candidates {
 }
 
 impl Ids {
-    /// Where those of a range lie in a list.
+    /// Returns the positions in a sorted list of the IDs in `range`.
     fn place(list: &[u32], range: &Range<u32>) -> Range<usize> {
         list.partition_point(|id| *id < range.start)..list.partition_point(|id| *id < range.end)
     }
 
-    /// How many there are of a range, or as how many they count.
+    /// Returns the number of IDs in `range`, or an equivalent cost estimate for a deferred search.
     fn count(&self, range: &Range<u32>) -> u64 {
         match self {
             Self::Set(ids) => ids.range_cardinality(range.clone()),
@@ -91,19 +91,19 @@ impl Ids {
     }
 }
 
-/// A name that has to be matched costs as much as so many that need not.
+/// Cost of matching a name with the regex engine, relative to a name that needs no matching.
 const ENGINE_FACTOR: u64 = 16;
 
 impl Listed {
-    /// Keeps what belongs into the answer to a request. Ids are looked at when they are used; names of the
-    /// lister's own are checked here: of the right namespace and mode, well-formed, no system topic.
+    /// Validates a lister's result. Custom names are kept only if they are well-formed, in the requested
+    /// namespace and mode, and not system topics. IDs are checked when they are used.
     pub(super) fn new(view: Arc<View>, request: &ListRequest, set: &TopicSet) -> Self {
         let mut ids = Arc::clone(&set.ranks);
         let mut own = Vec::new();
         let mut dropped = 0;
         for text in &*set.names {
             match own_name(text, request) {
-                // A lister may give a topic as a rank and as a name.
+                // A lister may return the same topic both as a rank and as a name.
                 Some(name) => match view.id(name.as_str()) {
                     Some(id) => drop(Arc::make_mut(&mut ids).insert(id)),
                     None => own.push(name),
@@ -112,24 +112,24 @@ impl Listed {
             }
         }
         if dropped > 0 {
-            tracing::debug!(namespace = %request.namespace, dropped, "names that do not belong into the answer");
+            tracing::debug!(namespace = %request.namespace, dropped, "dropped lister names that are invalid for this request");
         }
         Self { view, ids: Ids::Set(ids), within: None, own: Arc::new(own), filtered: false, system: false }
     }
 
-    /// All topics of the view, those of the broker's own among them.
+    /// Returns all topics of the view, including system topics.
     pub(super) fn all(view: Arc<View>) -> Self {
         let ids = Ids::Set(view.all().ranks);
         Self { view, ids, within: None, own: Arc::default(), filtered: false, system: true }
     }
 
-    /// The topics with all properties of a request, as weir's own lister would say, and no more of them than a client's
-    /// pattern can match.
+    /// Returns the topics that have all of the request's properties, as the built-in lister would, restricted
+    /// to those that the client's pattern can match.
     pub(super) fn having(view: Arc<View>, request: &ListRequest, pattern: Option<&Pattern>) -> Self {
         if request.properties.is_empty() {
             return Self { system: false, ..Self::all(view) };
         }
-        // One that has to be matched may be given up, and then all are wanted.
+        // A pattern that needs the regex engine may time out, in which case all topics are needed.
         let within = view.candidates(pattern.filter(|pattern| pattern.is_a_range()));
         let mut ids = Vec::new();
         for range in &within {
@@ -140,7 +140,8 @@ impl Listed {
         Self { view, ids: Ids::List(ids), within, own: Arc::default(), filtered: false, system: false }
     }
 
-    /// The same, where there may be many, `most` at most: they are found when a client's are gone through.
+    /// Like `with_properties`, for a result of up to `max_matches` topics. Defers the search until a client's
+    /// topics are selected.
     pub(super) fn having_later(
         view: Arc<View>,
         request: &ListRequest,
@@ -151,7 +152,7 @@ impl Listed {
         Self { view, ids, within: None, own: Arc::default(), filtered: false, system: false }
     }
 
-    /// One topic, if there is such a one, in each domain of the view's mode: patterns do not know domains.
+    /// Returns the named topic, if it exists, in each domain of the view's mode. Patterns ignore the domain.
     pub(super) fn one(view: View, name: &str) -> Self {
         let name = without_domain(name);
         let ids = DOMAINS.iter().filter_map(|domain| view.id(&format!("{domain}{name}")));
@@ -166,7 +167,7 @@ impl Listed {
         }
     }
 
-    /// What has to be gone through for a client, and how much work that is, in units of some nanoseconds.
+    /// Returns the topics to scan for a client, and the estimated work in units of a few nanoseconds.
     pub(super) fn candidates(&self, pattern: Option<&Pattern>) -> (Candidates, u64) {
         let ranges = self.within.clone().unwrap_or_else(|| self.view.candidates(pattern));
         let ids: u64 = ranges.iter().map(|range| self.ids.count(range)).sum();
@@ -175,10 +176,10 @@ impl Listed {
         (Candidates { ranges, own: !self.own.is_empty() }, work)
     }
 
-    /// Goes through candidates.
+    /// Selects the candidates that match the pattern.
     ///
     /// # Errors
-    /// When a pattern takes longer than it may.
+    /// If matching exceeds the pattern timeout.
     pub(super) fn select(&self, candidates: Candidates, pattern: Option<&Pattern>) -> Result<Piece, TooSlow> {
         let mut piece = Piece::new(self.system);
         let engine = pattern.filter(|pattern| !pattern.is_a_range());
@@ -207,7 +208,7 @@ impl Listed {
         Ok(piece)
     }
 
-    /// What was selected, of all candidates.
+    /// Combines the selected chunks into one selection.
     pub(super) fn selection(&self, pieces: Vec<Piece>, pattern: Option<&Pattern>) -> Selection {
         if let Ids::Having(search) = &self.ids {
             let elapsed = pieces.iter().map(|piece| piece.searched).max().unwrap_or_default();
@@ -218,7 +219,7 @@ impl Listed {
     }
 }
 
-/// The ids of a range, which lies in one segment, that have all of some properties.
+/// Returns the IDs in `range`, which must be within one segment, that have all of the properties.
 fn having(view: &View, properties: &BTreeMap<String, String>, range: &Range<u32>) -> Vec<u32> {
     let Some((part, rank)) = view.snapshot().part(range.start) else { return Vec::new() };
     let mut ranks = part.segment.postings.having(properties, rank..range.end - part.first);
@@ -228,9 +229,9 @@ fn having(view: &View, properties: &BTreeMap<String, String>, range: &Range<u32>
     ranks
 }
 
-/// A name of the lister's own, if it is a full one and belongs to the request.
+/// Parses a lister's custom name. Returns `None` unless it is a full name that belongs to the request.
 fn own_name(text: &str, request: &ListRequest) -> Option<TopicName> {
-    // A short form would be completed to a name that the lister never wrote.
+    // A short name would be expanded to one that the lister did not return.
     let name = TopicName::new(text).ok().filter(|name| name.as_str() == text)?;
     let mode = match request.mode {
         Mode::Persistent => name.domain() == Domain::Persistent,

@@ -1,8 +1,9 @@
-//! The lister in force, and the calls to it: on blocking threads, a bounded number at once, each with an
-//! instance of its own. What weir does itself has places of its own: no lister keeps it waiting.
+//! Calls to the active lister. They run on blocking threads with bounded concurrency, each on its own
+//! instance. weir's own listing work has separate permits, so a lister cannot block it.
 //!
-//! Nothing ends a loop in a native library. A call that takes too long has broken for whoever waits for it; its
-//! thread is lost until it comes back, and another call takes its place. How many threads may be lost has a ceiling.
+//! A loop in a native library cannot be interrupted. A call that times out fails for its callers and releases
+//! its permit, and its thread is lost until the call returns. The number of threads that can be lost is
+//! limited.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -28,36 +29,37 @@ use crate::pattern::Pattern;
 use crate::property_equality;
 use crate::topics::View;
 
-/// With so many calls of a version that do not come back, it is not called any more.
+/// Number of hung calls at which a version is no longer called.
 const MAX_CALLS_AWAY: u64 = 4;
 
-/// The most threads that calls may hold so, of whatever version, before no lister is called any more.
+/// Number of threads blocked by hung calls of any version at which no lister is called any more.
 const MAX_HELD: usize = 16;
 
-/// The topics that weir's own lister would say are found on the caller's thread, in some 0.1 ms, if these are not
-/// exceeded: topics times properties, and topics that have the rarest of them. To wake another thread takes half of that.
+/// Limits for doing the built-in lister's search on the caller's thread, in about 0.1 ms: topics times
+/// properties, and topics that have the rarest property. Waking another thread takes half that time.
 const MOST_HERE: (u64, u64) = (4_000_000, 100_000);
 
-/// If so many topics have the rarest property, it is done once for all who ask.
+/// If more topics than this have the rarest property, equal requests share one lister call.
 const MOST_ALONE: u64 = 1_000_000;
 
 pub(super) struct Lister {
     extensions: Arc<Extensions>,
     class: ClassName,
-    /// [`property_equality`](crate::property_equality)'s.
+    /// The class of [`property_equality`](crate::property_equality).
     own_class: ClassName,
     config: Option<Value>,
-    /// What was found, and in which generation of the table.
+    /// The resolved lister, and the registry generation that it was resolved in.
     found: ArcSwapOption<Found>,
-    /// How long a call may take.
+    /// Time limit of one call.
     patience: Duration,
-    /// One for each call that may run.
+    /// One permit per running call.
     calls: Arc<Semaphore>,
-    /// One for each call that may stay away.
+    /// One permit per hung call.
     held: Arc<Semaphore>,
-    /// One for each piece of weir's own work that may run.
+    /// One permit per running chunk of weir's own work.
     own: Arc<Semaphore>,
-    /// Instances that nobody uses, with the id of what they were made from; no more than may run.
+    /// Idle instances, each with the ID of its version and configuration. No more than the number of
+    /// concurrent calls.
     idle: Mutex<Vec<(u64, Box<dyn TopicLister>)>>,
 }
 
@@ -66,19 +68,19 @@ struct Found {
     lister: InForce,
 }
 
-/// The lister in force.
+/// The active lister.
 #[derive(Clone)]
 pub(super) struct InForce {
     pub(super) lister: Arc<Configured>,
-    /// While its version is on trial.
+    /// Set while its version is on trial.
     trial: Option<Trial>,
 }
 
-/// What a lister is asked, about the topics that there are when it is called.
+/// A lister's input. The topic snapshot is taken when the call starts.
 pub(super) struct Question {
     pub(super) request: ListRequest,
     pub(super) index: Arc<Index>,
-    /// How long one pattern may be matched with the topics.
+    /// Time limit for matching one pattern against the topics.
     pub(super) pattern_timeout: Duration,
 }
 
@@ -89,7 +91,7 @@ impl Question {
     }
 }
 
-/// Whether a call is over: it has come back, or was given up. What comes first decides what it counts as.
+/// Set when a call returns or times out. Whichever happens first determines its result.
 #[derive(Clone, Default)]
 struct Over(Arc<AtomicBool>);
 
@@ -115,8 +117,8 @@ impl Lister {
         }
     }
 
-    /// The version in force. An atomic load as long as the table has not changed; else it is found off
-    /// the thread, since a version may have to be configured.
+    /// Returns the active version. Costs an atomic load while the registry is unchanged. Otherwise resolves
+    /// it on a blocking thread, because a version may have to be configured.
     pub(super) async fn current(self: &Arc<Self>) -> Result<InForce, ListError> {
         if let Some(found) = &*self.found.load()
             && found.generation == self.extensions.generation()
@@ -128,9 +130,9 @@ impl Lister {
         Ok(resolved.ok_or(ListError::Stopped)??)
     }
 
-    /// Finds the version in force. Blocks.
+    /// Resolves the active version. Blocks.
     pub(super) fn resolve(&self) -> Result<InForce, Unavailable> {
-        // Read first: a change that comes between the two is found at the next call.
+        // Read the generation first, so that the next call detects a concurrent change.
         let generation = self.extensions.generation();
         let found = self.extensions.on_trial(&self.class, Kind::Lister, self.config.as_ref())?;
         let lister = InForce { lister: found.0, trial: found.1 };
@@ -138,8 +140,8 @@ impl Lister {
         Ok(lister)
     }
 
-    /// Runs something of weir's own that takes its time, when there is a place for it. `None` if it
-    /// panicked, which is logged, or the runtime is ending.
+    /// Runs weir's own work on a blocking thread once a permit is free. Returns `None` if the work panicked,
+    /// which is logged, or if the runtime is shutting down.
     pub(super) async fn off_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -153,13 +155,13 @@ impl Lister {
         self.unless_panicked(done.await)
     }
 
-    /// The same in several pieces, side by side if there are places for all, else one after the other; what came of each, in
-    /// order.
+    /// Like `run_blocking`, for several chunks of work. Runs them in parallel if there are permits for all,
+    /// otherwise sequentially. Returns the results in order.
     pub(super) async fn off_threads<T: Send + 'static>(
         &self,
         pieces: Vec<impl FnOnce() -> T + Send + 'static>,
     ) -> Option<Vec<T>> {
-        // To wait for several would keep those that are free from everybody else.
+        // Waiting for several permits would withhold the free ones from other callers.
         let n = u32::try_from(pieces.len()).unwrap_or(u32::MAX);
         let Ok(places) = Arc::clone(&self.own).try_acquire_many_owned(n) else {
             return self.off_thread(|| pieces.into_iter().map(|piece| piece()).collect()).await;
@@ -174,8 +176,7 @@ impl Lister {
         Some(done)
     }
 
-    /// In how many pieces work is best done: as many as there are places now. While all are taken, nothing is won by
-    /// several.
+    /// Returns the best number of chunks for parallel work: the number of free permits, and at least one.
     pub(super) fn places(&self) -> usize {
         self.own.available_permits().max(1)
     }
@@ -184,12 +185,13 @@ impl Lister {
         if let Err(error) = &done
             && error.is_panic()
         {
-            tracing::error!(class = %self.class, %error, "a listing panicked; its callers get an error");
+            tracing::error!(class = %self.class, %error, "a listing panicked; its callers receive an error");
         }
         done.ok()
     }
 
-    /// Asks the lister in force. While its version is on trial, what breaks it is answered by the last good one.
+    /// Calls the active lister. While its version is on trial, a failed request falls back to the last good
+    /// version.
     pub(super) async fn ask(self: &Arc<Self>, in_force: &InForce, question: &Arc<Question>) -> Asked {
         let answer = self.ask_one(&in_force.lister, question).await;
         let Some(trial) = &in_force.trial else { return answer };
@@ -204,7 +206,7 @@ impl Lister {
             trial.stays_away();
         }
         let Some(last_good) = trial.last_good() else { return Err(error) };
-        // What breaks both says nothing about the new one.
+        // A request that fails on both versions does not count against the new one.
         let Ok(second) = self.ask_one(last_good, question).await else { return Err(error) };
         let broke = match error {
             ListError::Broke { broke, .. } => broke,
@@ -214,8 +216,8 @@ impl Lister {
         Ok(second)
     }
 
-    /// Does what weir's own lister does, if that one is in force, without a call to it. `None` if there is so much of it
-    /// that it is better done once for all who ask, or the topics have just changed.
+    /// Computes the built-in lister's result without calling it, if it is the active lister. Returns `None`
+    /// if the result is large enough to be worth coalescing, or if the snapshot is out of date.
     pub(super) fn spare(
         &self,
         in_force: &InForce,
@@ -234,7 +236,7 @@ impl Lister {
         }
         let view = Arc::new(view);
         if work > MOST_HERE.0 || fewest > MOST_HERE.1 {
-            // How long it takes is counted when it is done.
+            // The duration is recorded when the search runs.
             return Some(Listed::having_later(view, request, fewest, Arc::clone(&in_force.lister)));
         }
         let began = Instant::now();
@@ -244,15 +246,15 @@ impl Lister {
         Some(listed)
     }
 
-    /// Whether a version may be called.
+    /// Checks that a version may be called.
     ///
     /// # Errors
-    /// When too many calls do not come back.
+    /// If too many calls hang.
     pub(super) fn check(&self, lister: &Configured) -> Result<(), ListError> {
         let reason = if lister.is_given_up(MAX_CALLS_AWAY) {
-            format!("{MAX_CALLS_AWAY} calls of it do not come back: put another version into force")
+            format!("{MAX_CALLS_AWAY} of its calls hang; activate another version")
         } else if self.held.available_permits() == 0 {
-            format!("{MAX_HELD} calls to listers do not come back: start weir anew")
+            format!("{MAX_HELD} lister calls hang; restart weir")
         } else {
             return Ok(());
         };
@@ -261,72 +263,72 @@ impl Lister {
 
     async fn ask_one(self: &Arc<Self>, lister: &Arc<Configured>, question: &Arc<Question>) -> Asked {
         let _place = self.calls.acquire().await.expect("the semaphore is never closed");
-        // Those who had the places may not have come back.
+        // The calls that held the permits may have hung in the meantime.
         self.check(lister)?;
         let over = Over::default();
         let (this, of, asked, ended) =
             (Arc::clone(self), Arc::clone(lister), Arc::clone(question), over.clone());
         let (begins, begun) = oneshot::channel();
         let mut call = tokio::task::spawn_blocking(move || {
-            // The caller may have gone.
+            // The caller may no longer be waiting.
             drop(begins.send(Observed::this_thread()));
             this.call(&of, &asked, &ended)
         });
-        // Until then it waits for a thread, which is not the lister's fault.
+        // Start the timeout only now. Waiting for a thread is not the lister's fault.
         let thread = begun.await.ok();
         let done = tokio::select! {
             biased;
             done = &mut call => done,
             () = active_for(thread, self.patience) => match over.comes_first() {
                 true => return Err(self.give_up(lister, call)),
-                // It comes back just now.
+                // The call is returning at this moment.
                 false => call.await,
             },
         };
         self.unless_panicked(done).unwrap_or(Err(ListError::Stopped))
     }
 
-    /// Leaves a call alone, and its thread to it.
+    /// Abandons a hung call and its thread.
     fn give_up(&self, lister: &Arc<Configured>, call: JoinHandle<Asked>) -> ListError {
         let mut tally = Tally { calls: 1, elapsed: self.patience, ..Tally::default() };
         tally.broken_call(BrokeKind::Deadline);
         lister.count(&tally);
         lister.stays_away();
         let (class, version) = (lister.class().clone(), &lister.identity().version);
-        tracing::error!(%class, version, after = ?self.patience, "a lister does not come back from a call");
+        tracing::error!(%class, version, after = ?self.patience, "a lister call hangs");
         let (lister, held) = (Arc::clone(lister), Arc::clone(&self.held).try_acquire_owned());
         tokio::spawn(async move {
-            // Nobody waits for what it says.
+            // The result is discarded.
             drop(call.await);
             lister.came_back();
             drop(held);
         });
         let reason =
-            format!("it has not come back for {} s (listing.call-timeout)", self.patience.as_secs_f32());
+            format!("the call did not return within {} s (listing.call-timeout)", self.patience.as_secs_f32());
         ListError::Broke { class, broke: Broke { kind: BrokeKind::Deadline, reason } }
     }
 
-    /// Calls it, on an instance that nobody else uses. One that broke is thrown away.
+    /// Calls the lister on an exclusive instance, which is dropped if the call fails.
     fn call(&self, lister: &Arc<Configured>, question: &Question, over: &Over) -> Asked {
         let mut instance = match self.take(lister.id()) {
             Some(instance) => instance,
             None => lister.lister().map_err(|broke| Unavailable::Refused {
                 class: lister.class().clone(),
-                reason: format!("no instance of it could be made: {broke}"),
+                reason: format!("failed to create an instance: {broke}"),
             })?,
         };
         let view = question.view();
         let topics: Arc<dyn Topics> = Arc::<View>::clone(&view);
         let request = &question.request;
         let began = Instant::now();
-        // An instance that panicked is not used again, so nobody sees what it left half done.
+        // An instance that panicked is never reused, so no partial state is observed.
         let answer = catch_unwind(AssertUnwindSafe(|| instance.answer(request, &topics)))
-            .unwrap_or_else(|_| broke(BrokeKind::Panic, "it panicked".to_owned()));
+            .unwrap_or_else(|_| broke(BrokeKind::Panic, "the lister panicked".to_owned()));
         let answer = answer.and_then(|set| match set.names.len() {
             0..=MAX_OWN_NAMES => Ok(set),
             n => broke(
                 BrokeKind::BadAnswer,
-                format!("it returned {n} names, at most {MAX_OWN_NAMES} are taken"),
+                format!("the lister returned {n} names; the limit is {MAX_OWN_NAMES}"),
             ),
         });
         if !over.comes_first() {
@@ -345,7 +347,7 @@ impl Lister {
             }
             Err(broke) => {
                 let class = lister.class().clone();
-                tracing::warn!(%class, %broke, namespace = %request.namespace, "lister broke");
+                tracing::warn!(%class, %broke, namespace = %request.namespace, "lister failed");
                 Err(ListError::Broke { class, broke })
             }
         }
@@ -357,24 +359,24 @@ impl Lister {
         Some(idle.swap_remove(at).1)
     }
 
-    /// Keeps an instance for the next call, and drops those of other versions: a newer one is in force,
-    /// or this one is about to go.
+    /// Caches an instance for the next call, and drops the instances of other versions. Either those have
+    /// been replaced, or this version is about to be.
     fn keep(&self, id: u64, instance: Box<dyn TopicLister>) {
         let mut idle = self.idle.lock();
         let (same, others): (Vec<_>, Vec<_>) = idle.drain(..).partition(|(of, _)| *of == id);
         *idle = same;
         idle.push((id, instance));
-        // Dropping an instance is a call into the extension: not under the lock.
+        // Dropping an instance calls into the extension, so release the lock first.
         drop(idle);
         drop(others);
     }
 }
 
-/// Resolves when a thread has run or blocked for this long. Waiting for a processor does not count.
+/// Resolves when a thread has run or blocked for `limit`. Waiting for a CPU does not count.
 async fn active_for(thread: Option<Observed>, limit: Duration) {
     let Some(thread) = thread else { return std::future::pending().await };
     let interval = (limit / 20).min(Duration::from_millis(500));
-    // Most calls end within the first interval, and are never sampled.
+    // Most calls finish within the first interval and are never sampled.
     tokio::time::sleep(interval).await;
     let mut monitor = Monitor::start(thread);
     while interval + monitor.sample() < limit {
@@ -382,14 +384,14 @@ async fn active_for(thread: Option<Observed>, limit: Duration) {
     }
 }
 
-/// A piece of work that is done, and the one behind it.
+/// The result of one chunk, and the handle of the next.
 struct Done<T> {
     value: T,
     next: Option<JoinHandle<Self>>,
 }
 
-/// Begins the first of some pieces of work, which begins the next one. If their caller woke all threads by itself, it would
-/// be awake itself meanwhile, and on a small machine two of them would come to wait for one processor.
+/// Spawns the first chunk, which spawns the next, and so on. If the caller woke all threads itself, it would
+/// stay runnable meanwhile, and on a small machine two of the threads would compete for one CPU.
 fn begin<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
     mut pieces: std::vec::IntoIter<W>,
     mut places: OwnedSemaphorePermit,

@@ -1,8 +1,8 @@
-//! How much memory all answers may take together, and the queue of those that wait for some.
+//! Memory limiter for listing responses, with a queue for those that must wait.
 //!
-//! As Pulsar's PIP-442: first come, first served, and a large answer at the head holds back those behind it.
-//! Small answers can also use a reserve, so that they do not wait behind large ones.
-//! In Pulsar an answer's size is guessed from the last one; here it is known before a name is copied.
+//! As in Pulsar's PIP-442, the queue is FIFO, and a large response at its head blocks those behind it. Small
+//! responses can also use a reserve, so that they do not wait behind large ones. Pulsar estimates a
+//! response's size from the previous one, whereas here it is known before any name is copied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,29 +12,30 @@ use weir_units::ByteSize;
 
 use super::ListError;
 
-/// What is counted, in bytes: fewer than a semaphore has permits.
+/// Bytes per permit, so that the budget fits within a semaphore's permit limit.
 const UNIT: usize = 1024;
 
-/// The reserve for small answers is this fraction of the memory.
+/// The reserve for small responses is the budget divided by this.
 const RESERVE_DIVISOR: usize = 16;
 
-/// An answer is small if the reserve holds this many of its size.
+/// A response is small if this many of its size fit in the reserve.
 const SMALL_ANSWERS: usize = 64;
 
 pub(super) struct Room {
     budget: Arc<Semaphore>,
-    /// Memory that only small answers can use.
+    /// Memory that only small responses can use.
     reserve: Arc<Semaphore>,
-    /// The size of `budget`. An answer that fits only together with the reserve takes all of it.
+    /// The size of `budget`. A response that fits only together with the reserve takes all of it.
     units: usize,
-    /// The largest small answer, in units.
+    /// Size of the largest small response, in units.
     small: usize,
     bytes: usize,
-    /// How often what lies here is in memory: an answer is written into a frame or a text.
+    /// Number of copies of a list that are in memory at once. A response is also encoded into a frame or
+    /// text.
     pub(super) copies: usize,
-    /// What stays free, in units.
+    /// Units that must remain free.
     left_free: u32,
-    /// What configures it.
+    /// The configuration key of the budget.
     key: &'static str,
     queue: Semaphore,
     queue_length: usize,
@@ -42,7 +43,8 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Room for so much, as `key` says, which so many may wait for, so long. What lies there is copied once.
+    /// Creates a limiter for `memory`, configured by `key`, for lists that are copied once. Up to
+    /// `queue_length` callers wait, each for at most `timeout`.
     pub(super) fn new(key: &'static str, memory: ByteSize, queue_length: usize, patience: Duration) -> Self {
         let units = (memory.bytes() / UNIT).clamp(1, Semaphore::MAX_PERMITS);
         // Without a queue nothing waits, so no reserve is needed.
@@ -68,8 +70,9 @@ impl Room {
         }
     }
 
-    /// Room for so much, as `key` says, without a queue, of what is not copied; and the same room for those who come
-    /// new to it, who may take half of it: what is there is made anew now and then, beside what it was before.
+    /// Creates two limiters that share one budget, without a queue, for lists that are not copied. The first
+    /// may use all of it. The second is for new lists and may use half, because a list that is recomputed
+    /// briefly exists in both versions.
     pub(super) fn halved(key: &'static str, memory: ByteSize) -> (Self, Self) {
         let whole = Self { copies: 1, ..Self::new(key, memory, 0, Duration::ZERO) };
         let bytes = whole.bytes / 2;
@@ -79,20 +82,20 @@ impl Room {
         (whole, new)
     }
 
-    /// Whether nobody would wait for so much.
+    /// Returns whether `bytes` could be reserved without waiting.
     pub(super) fn is_free(&self, bytes: usize) -> bool {
         self.budget.available_permits() >= bytes.div_ceil(UNIT) + self.left_free as usize
     }
 
-    /// Whether an answer is waiting for memory.
+    /// Returns whether a response is waiting for memory.
     pub(super) fn has_waiters(&self) -> bool {
         self.queue.available_permits() < self.queue_length.min(Semaphore::MAX_PERMITS)
     }
 
-    /// Waits for room for so many bytes, which is given back with what comes back.
+    /// Reserves `bytes`, waiting if necessary. Dropping the permit releases them.
     ///
     /// # Errors
-    /// When there is never so much, too many wait already, or it takes too long.
+    /// If the size exceeds the budget, the queue is full, or the wait times out.
     pub(super) async fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ListError> {
         let too_large = ListError::AnswerTooLarge { bytes, limit: self.bytes, key: self.key };
         let units = u32::try_from(bytes.div_ceil(UNIT).min(self.units))

@@ -1,4 +1,4 @@
-//! The topics that one client is to be told of, and their names, which are made once, at the end.
+//! Topic selection for one client's response. The names are copied only once, as the last step.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -15,58 +15,58 @@ use crate::names::{Buffer, Names, Pool};
 use crate::pattern::Pattern;
 use crate::topics::{Timer, TooSlow, View, without_domain};
 
-/// The topics that one client is to be told of.
+/// The topics selected for one client's response.
 #[derive(Debug)]
 pub(super) struct Selection {
     view: Arc<View>,
     own: Arc<Vec<TopicName>>,
-    /// As they were found, side by side or at once: each one's topics lie behind those of the one before.
+    /// The chunks in topic order, whether they were selected in parallel or in one pass.
     pieces: Vec<Piece>,
     filtered: bool,
 }
 
-/// Topics that were found at once.
+/// The topics selected in one pass.
 #[derive(Debug, Default)]
 pub(super) struct Piece {
-    /// Ranks in the large segment of topics that are not partitioned.
+    /// Ranks of non-partitioned topics in the large segment.
     ranks: Vec<Range<u32>>,
-    /// Where their names lie there; none if it has to be found again.
+    /// The byte spans of their names. Empty if they must be recomputed.
     spans: Vec<Range<usize>>,
     /// All other topics.
     others: Vec<Other>,
-    /// Of names.
+    /// Number of names.
     count: usize,
-    /// Of names, with a comma each.
+    /// Total length of the names, including a comma for each.
     bytes: usize,
-    /// How long it took to find those that have a client's properties.
+    /// Time spent searching for the client's properties.
     pub(super) searched: Duration,
-    /// Topics of the broker's own are taken, too.
+    /// Whether system topics are included.
     system: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Other {
-    /// Of the snapshot.
+    /// A topic ID in the snapshot.
     Topic(u32),
-    /// Of the lister's own.
+    /// An index into the lister's custom names.
     Own(usize),
 }
 
-/// A name to put between those of the large segment.
+/// A name to insert between those of the large segment.
 struct Extra<'a> {
-    /// Of a partition it is made once here: names are compared many times.
+    /// A partition's name is formatted once here, because names are compared many times.
     name: Cow<'a, str>,
-    /// Before which rank it belongs.
+    /// The rank before which it is inserted.
     at: u32,
 }
 
-/// Some of an answer's names, and their part of its hash.
+/// A consecutive run of a response's names, and its CRC.
 pub(super) struct Written {
     names: Buffer,
     crc: u32,
 }
 
-/// What a name takes beside its bytes: where it ends; in a frame or text it is less.
+/// Memory per name in addition to its bytes, for its end offset. A frame or text needs less.
 const NAME_OVERHEAD: usize = size_of::<usize>();
 
 impl Piece {
@@ -74,8 +74,8 @@ impl Piece {
         Self { system, ..Self::default() }
     }
 
-    /// Takes those topics of a range that match, if there is something to be matched. The range lies in one segment, behind
-    /// what was taken before.
+    /// Adds the topics of `range` that match `engine`, or all of them without a pattern. The range must be
+    /// within one segment and come after those added before.
     pub(super) fn take(
         &mut self,
         view: &View,
@@ -85,11 +85,11 @@ impl Piece {
         ids: impl Iterator<Item = u32>,
     ) -> Result<(), TooSlow> {
         let Some((part, _)) = view.snapshot().part(range.start) else { return Ok(()) };
-        // The large segment may be empty: then the next one begins where it does.
+        // If the large segment is empty, the next one starts at the same ID.
         let large = view.snapshot().parts().first().is_some_and(|large| range.start < large.segment.len());
         let segment = &part.segment;
         let hides = !self.system && !segment.system.is_empty();
-        // All of it are what they are named.
+        // Every topic in the range is listed under its stored name.
         let plain = large && !hides && part.gone.is_empty() && segment.partitioned.is_empty();
         if plain && engine.is_none() {
             self.extend(ids.map(|id| id - part.first));
@@ -121,7 +121,7 @@ impl Piece {
         }
     }
 
-    /// Adds ranks, of which there may be many.
+    /// Adds a possibly large number of ranks.
     fn extend(&mut self, mut ranks: impl Iterator<Item = u32>) {
         let Some(first) = ranks.next() else { return };
         self.push(first);
@@ -147,7 +147,7 @@ impl Piece {
         self.others.push(Other::Topic(id));
     }
 
-    /// Takes names of the lister's own.
+    /// Adds the lister's custom names that match the pattern.
     pub(super) fn take_own(&mut self, own: &[TopicName], pattern: Option<&Pattern>) {
         for (at, name) in own.iter().enumerate() {
             if pattern.is_none_or(|pattern| pattern.is_match(name.base().without_domain())) {
@@ -158,7 +158,7 @@ impl Piece {
         }
     }
 
-    /// Finds out where names lie, and what they take, when all have been taken.
+    /// Computes the byte spans and total size of the names, after all topics have been added.
     pub(super) fn measure(&mut self, view: &View) {
         let Some(large) = view.snapshot().parts().first() else { return };
         self.spans = large.segment.names.spans(&self.ranks);
@@ -178,50 +178,52 @@ impl Selection {
         Self { view, own, pieces, filtered }
     }
 
-    /// How many names there are.
+    /// Returns the number of names.
     pub(super) fn count(&self) -> usize {
         self.pieces.iter().fold(0, |sum, piece| sum.saturating_add(piece.count))
     }
 
-    /// What they take in memory, in bytes.
+    /// Returns the memory that the names need, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let bytes = self.pieces.iter().fold(0_usize, |sum, piece| sum.saturating_add(piece.bytes));
         bytes.saturating_add(self.count().saturating_mul(NAME_OVERHEAD))
     }
 
-    /// Whether it is all that matches a client's pattern.
+    /// Returns whether the selection is exactly the topics that match the client's pattern.
     pub(super) fn is_filtered(&self) -> bool {
         self.filtered
     }
 
-    /// Lets go of what can be found again: many may wait.
+    /// Frees data that can be recomputed, because many selections may be waiting for memory.
     pub(super) fn waits(&mut self) {
         self.pieces.iter_mut().for_each(|piece| piece.spans = Vec::new());
     }
 
+    /// Checks the number of names.
+    ///
     /// # Errors
-    /// When there are more than `limit` names.
+    /// If there are more than `limit`.
     pub(super) fn check(&self, limit: usize) -> Result<(), ListError> {
         let count = self.count();
         if count > limit { Err(ListError::TooManyTopics { count, limit }) } else { Ok(()) }
     }
 
-    /// The pieces whose names are written together, one behind the other: as many lots as are worth it, or one, if something
-    /// stands between the names of the large segment.
+    /// Groups consecutive chunks whose names are written together. Returns as many groups as are worth
+    /// writing in parallel, or one if names must be inserted between those of the large segment.
     pub(super) fn lots(&self) -> Vec<Range<usize>> {
         let n = self.pieces.len();
         let lots = if self.is_plain() { (self.count() / MAX_INLINE_NAMES).clamp(1, n.max(1)) } else { 1 };
         (0..lots).map(|lot| lot * n / lots..(lot + 1) * n / lots).collect()
     }
 
-    /// Whether all names are written as they lie in the large segment.
+    /// Returns whether all names can be copied from the large segment in their stored order.
     fn is_plain(&self) -> bool {
         let large = self.view.snapshot().parts().first();
         large.is_some_and(|large| !large.segment.astral)
             && self.pieces.iter().all(|piece| piece.others.is_empty())
     }
 
-    /// Writes one of the [lots](Self::lots).
+    /// Writes the names of one [group](Self::write_groups).
     pub(super) fn write(&self, lot: Range<usize>, pool: &Pool) -> Written {
         let pieces = &self.pieces[lot.clone()];
         let bytes = pieces.iter().fold(0_usize, |sum, piece| sum.saturating_add(piece.bytes));
@@ -229,7 +231,7 @@ impl Selection {
         let mut names =
             if self.is_plain() { self.write_plain(pieces, names) } else { self.write_mixed(names) };
         if lot.end == self.pieces.len() {
-            // The hash takes commas between names, and none behind the last.
+            // The hash covers the commas between names, but no trailing comma.
             names.joined.truncate(names.ends.last().copied().unwrap_or(0));
         }
         Written { crc: crc32c::crc32c(names.joined.as_bytes()), names }
@@ -247,7 +249,7 @@ impl Selection {
         to
     }
 
-    /// All names in order, with others between those of the large segment.
+    /// Writes all names in order, inserting the other names between those of the large segment.
     fn write_mixed(&self, mut to: Buffer) -> Buffer {
         let extras = self.extras();
         let mut astral = extras.iter().any(|extra| is_astral(&extra.name));
@@ -275,7 +277,7 @@ impl Selection {
         if astral { sorted(&to) } else { to }
     }
 
-    /// What stands between the names of the large segment, in order, each once.
+    /// Returns the sorted, distinct names to insert between those of the large segment.
     fn extras(&self) -> Vec<Extra<'_>> {
         let snapshot = self.view.snapshot();
         let mut extras = Vec::new();
@@ -290,7 +292,7 @@ impl Selection {
             match partitions {
                 None => extras.push(Extra { name: name.into(), at: 0 }),
                 Some(n) => {
-                    // As text, as they will stand.
+                    // Partition names sort as text.
                     let mut order: Vec<u32> = (0..n).collect();
                     if n > 10 {
                         order.sort_by_cached_key(u32::to_string);
@@ -301,7 +303,7 @@ impl Selection {
             }
         }
         extras.sort_by(|a, b| a.name.cmp(&b.name));
-        // A partition may have been named beside its base topic.
+        // The lister may have returned both a partition and its base topic.
         extras.dedup_by(|a, b| a.name == b.name);
         if let Some(large) = snapshot.parts().first() {
             let mut from = 0;
@@ -315,7 +317,8 @@ impl Selection {
 }
 
 impl Answer {
-    /// What is told of names that were written: themselves, their hash, unchanged? They keep what room they were given.
+    /// Builds a response from the written names and compares its hash with the client's. The names hold the
+    /// memory permit.
     pub(super) fn new(
         written: Vec<Written>,
         filtered: bool,
@@ -339,7 +342,7 @@ impl Extra<'_> {
     }
 }
 
-/// Puts names into the order of UTF-16 units.
+/// Sorts names by UTF-16 units.
 fn sorted(buffer: &Buffer) -> Buffer {
     let starts = std::iter::once(0).chain(buffer.ends.iter().map(|end| end + 1));
     let mut names: Vec<&str> =

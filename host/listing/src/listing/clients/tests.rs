@@ -35,14 +35,14 @@ fn rules() -> Vec<Rule> {
 
 const PATTERN: &str = "persistent://public/default/.*";
 
-/// What a client's listing is asked with.
+/// Asserts the effective properties of a client's listing.
 #[track_caller]
 fn check_list(clients: &Clients, client: &Client, query: Query, expected: &[(&str, &str)]) {
     let asked = clients.asks(&rules(), client, query, 50);
     assert_eq!(asked.request.properties, properties(expected));
 }
 
-/// What a client's watch is asked with; `None` if it is refused.
+/// Asserts the effective properties of a client's watch. `None` expects a rejection.
 #[track_caller]
 fn check_watch(clients: &Clients, client: &Client, pattern: &str, expected: Option<&[(&str, &str)]>) {
     let asked = clients.watches(&rules(), client, namespace(), pattern.to_owned());
@@ -54,7 +54,7 @@ fn check_watch(clients: &Clients, client: &Client, pattern: &str, expected: Opti
 }
 
 #[test]
-fn a_rule_covers_those_that_ask_for_no_less() {
+fn rule_covers_more_specific_rules() {
     let [cpp, default] = rules().try_into().unwrap();
     let all = Rule { properties: properties(&[("env", "all")]), ..Rule::default() };
     let newer = Rule { client_version: Some("Pulsar-CPP-v4".to_owned()), ..cpp.clone() };
@@ -74,24 +74,24 @@ fn a_rule_covers_those_that_ask_for_no_less() {
 }
 
 #[test]
-fn who_sends_none_is_given_those_of_the_first_rule_that_fits() {
+fn client_without_properties_gets_first_matching_rule() {
     let clients = Clients::default();
     check_list(&clients, &client(1, "Pulsar-CPP-v3.7.0"), query(PATTERN, &[]), &[("env", "cpp")]);
     check_list(&clients, &client(2, "Pulsar Go 0.19"), query(PATTERN, &[]), &[("env", "default")]);
     let own = [("team", "red")];
     check_list(&clients, &client(3, "Pulsar-CPP-v3.7.0"), query(PATTERN, &own), &own);
-    // A watch of the same client is asked the same.
+    // The same client's watch gets the same properties.
     check_watch(&clients, &client(1, "Pulsar-CPP-v3.7.0"), PATTERN, Some(&[("env", "cpp")]));
     check_watch(&clients, &client(9, "Pulsar Go 0.19"), PATTERN, Some(&[("env", "default")]));
 }
 
 #[test]
-fn the_second_listing_of_a_java_client_names_one_topic() {
+fn quoted_pattern_is_recognized_as_topic_name() {
     let named = |pattern, properties| named_topic(&query(pattern, properties));
     let topic = |name: &str| Some(format!("persistent://public/default/{name}"));
     assert_eq!(named(r"^\Qpersistent://public/default/t.a\E$", &[]), topic("t.a"));
     assert_eq!(named(r"^persistent://public/default/t\.a\\\(b\)\$$", &[]), topic(r"t.a\(b)$"));
-    // What only looks like it is a pattern.
+    // Patterns that only resemble a quoted name.
     for pattern in [
         r"^\Qa\E.*\Qb\E$",
         r"\Qpersistent://public/default/t\E$",
@@ -105,46 +105,46 @@ fn the_second_listing_of_a_java_client_names_one_topic() {
 }
 
 #[test]
-fn a_watch_has_the_properties_of_its_client_s_listing() {
+fn watch_uses_properties_of_client_listing() {
     let clients = Clients::default();
     let (java, red) = (client(1, "Pulsar-Java-v4.2.4"), [("team", "red")]);
     clients.asks(&rules(), &java, query(PATTERN, &red), 50);
     clients.asks(&rules(), &java, query(PATTERN, &red), 50);
     check_watch(&clients, &java, PATTERN, Some(&red));
-    // By another connection of the same machine and version, not of another.
+    // Another connection shares the properties only if its host and version are the same.
     check_watch(&clients, &client(2, "Pulsar-Java-v4.2.4"), PATTERN, Some(&red));
     check_watch(&clients, &client(2, "Pulsar-Java-v4.2.3"), PATTERN, None);
     let elsewhere = Client { peer: "10.0.0.2".to_owned(), ..client(2, "Pulsar-Java-v4.2.4") };
     check_watch(&clients, &elsewhere, PATTERN, None);
-    // Another pattern is another list.
+    // A different pattern is a different list.
     check_watch(&clients, &java, "persistent://public/default/a.*", None);
     clients.forget(1);
     check_watch(&clients, &client(2, "Pulsar-Java-v4.2.4"), PATTERN, None);
 }
 
 #[test]
-fn who_has_connected_anew_lists_before_it_watches() {
+fn reconnected_client_must_list_before_watching() {
     let clients = Clients::default();
     let java = |connection| client(connection, "Pulsar-Java-v4.2.4");
     let pattern = TopicName::new(PATTERN).unwrap();
-    // It asks where its list is watched by the connection 1, and watches by the connection 2.
+    // The client looks up the pattern on connection 1 and watches on connection 2.
     clients.looks_up(&java(1), &pattern, PATTERN);
     check_watch(&clients, &java(2), PATTERN, None);
-    // Another client of the same machine, which has listed, says nothing about it.
+    // A listing by another client on the same host does not count for it.
     let red = [("team", "red")];
     clients.asks(&rules(), &java(3), query(PATTERN, &red), 50);
     check_watch(&clients, &java(2), PATTERN, None);
     check_watch(&clients, &java(3), PATTERN, Some(&red));
     clients.asks(&rules(), &java(1), query(PATTERN, &red), 50);
     check_watch(&clients, &java(2), PATTERN, Some(&red));
-    // A topic that is no pattern is none.
+    // A lookup of an ordinary topic name is not recorded.
     let topic = "persistent://public/default/a.b";
     clients.looks_up(&java(4), &TopicName::new(topic).unwrap(), topic);
     assert!(!clients.connections.lock().contains_key(&4));
 }
 
 #[test]
-fn a_client_that_cannot_send_properties_watches_without_listing() {
+fn client_that_cannot_send_properties_watches_without_listing() {
     for (version, can_send) in [
         ("Pulsar-Java-v4.2.0", true),
         ("Pulsar-Java-v4.10.1-billing", true),
@@ -161,14 +161,14 @@ fn a_client_that_cannot_send_properties_watches_without_listing() {
 }
 
 #[test]
-fn a_listing_by_name_counts_for_the_watch_of_that_name() {
+fn listing_by_name_allows_watch_of_that_name() {
     let clients = Clients::default();
     let java = |connection| client(connection, "Pulsar-Java-v4.2.4");
     let (name, pattern) = ("public/default/t", "^public/default/t$");
     check_watch(&clients, &java(2), pattern, None);
     clients.asks_by_name(&java(1), name);
     check_watch(&clients, &java(2), pattern, Some(&[]));
-    // A consumer with properties asks for the partitions of its topic without them.
+    // A consumer with properties omits them when it requests its topic's partitions.
     let red = [("team", "red")];
     clients.asks(&rules(), &java(1), query(pattern, &red), 50);
     clients.asks_by_name(&java(1), name);
@@ -176,20 +176,20 @@ fn a_listing_by_name_counts_for_the_watch_of_that_name() {
 }
 
 #[test]
-fn a_watch_that_may_mean_several_things_is_refused() {
+fn ambiguous_watch_is_rejected() {
     let clients = Clients::default();
     let java = |connection| client(connection, "Pulsar-Java-v4.2.4");
     clients.asks(&rules(), &java(1), query(PATTERN, &[("team", "red")]), 50);
     clients.asks(&rules(), &java(2), query(PATTERN, &[("team", "blue")]), 50);
     check_watch(&clients, &java(1), PATTERN, Some(&[("team", "red")]));
     check_watch(&clients, &java(3), PATTERN, None);
-    // Two consumers of one connection.
+    // Two consumers on one connection.
     clients.asks(&rules(), &java(1), query(PATTERN, &[("team", "blue")]), 50);
     check_watch(&clients, &java(1), PATTERN, None);
 }
 
 #[test]
-fn what_is_remembered_is_bounded() {
+fn recorded_state_is_bounded() {
     let clients = Clients::default();
     let java = client(1, "Pulsar-Java-v4.2.4");
     for i in 0..2 * MOST_LISTS {
@@ -205,7 +205,7 @@ fn what_is_remembered_is_bounded() {
 }
 
 #[test]
-fn a_rule_may_ask_for_what_is_said_of_a_subscription() {
+fn rule_matches_subscription_properties() {
     let clients = Clients::default();
     let go = client(1, "Pulsar Go 0.19");
     let rule = Rule {
@@ -215,7 +215,7 @@ fn a_rule_may_ask_for_what_is_said_of_a_subscription() {
     };
     let rules = [vec![rule], rules()].concat();
     let asked = |client: &Client| clients.asks(&rules, client, query(PATTERN, &[]), 50).request.properties;
-    assert_eq!(asked(&go), properties(&[("env", "default")]), "nothing is subscribed");
+    assert_eq!(asked(&go), properties(&[("env", "default")]), "the client has no subscription yet");
     clients.subscribes(&rules, &go, properties(&[("team", "blue")]));
     assert_eq!(asked(&go), properties(&[("env", "default")]));
     clients.subscribes(&rules, &go, properties(&[("team", "red"), ("floor", "3")]));
@@ -223,7 +223,7 @@ fn a_rule_may_ask_for_what_is_said_of_a_subscription() {
     assert_eq!(
         asked(&client(2, "Pulsar Go 0.19")),
         properties(&[("env", "red")]),
-        "another connection of it"
+        "another connection of the same client"
     );
     assert_eq!(asked(&client(3, "Pulsar-CPP-v3.7.0")), properties(&[("env", "cpp")]));
     for floor in 0..2 * MOST_SUBSCRIPTIONS {
