@@ -1,9 +1,10 @@
-//! The configuration: one struct for each section of `conf/host.toml`, which shows every key with its
-//! default and is compared with [`Config::default`] by a test.
+//! Server configuration, with one struct for each section of `conf/host.toml`. That file documents every key
+//! with its default, and a test compares it with [`Config::default`].
 //!
-//! A value comes from, last wins: the default, the file, the environment (`WEIR_LISTEN_PULSAR`), the
-//! command line (`--set listen.pulsar=…`). `load.rs` merges them, `variables.rs` knows the environment's names,
-//! `document.rs` which values cannot be read; `check.rs` looks at the whole once, before anything is opened.
+//! In increasing order of precedence, a value comes from the default, the file, the environment
+//! (`WEIR_LISTEN_PULSAR`) or the command line (`--set listen.pulsar=…`). `load.rs` merges these sources,
+//! `env.rs` maps variable names to keys, `document.rs` finds values that do not parse, and `validate.rs`
+//! validates the result before anything is opened.
 
 mod check;
 mod document;
@@ -34,289 +35,294 @@ pub(crate) use load::{ConfigError, Places, Read, Sources, is_at_or_below, read};
 pub(crate) use rocketmq::{DelayLevels, Upload};
 pub(crate) use variables::{foreign as foreign_variables, mistaken_for_the_command_line};
 
-/// Everything that can be configured.
+/// The complete server configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
-    /// Where to listen, and what to tell clients.
+    /// Listen addresses, the advertised address and the admin token.
     pub(crate) listen: Listen,
-    /// The embedded store.
+    /// The embedded message store.
     pub(crate) storage: Storage,
-    /// Where older ledgers go.
+    /// Tiered storage for older ledgers.
     pub(crate) offload: Offload,
-    /// The embedded broker.
+    /// The embedded Pulsar broker.
     pub(crate) broker: Broker,
-    /// The embedded broker for RocketMQ clients.
+    /// The embedded RocketMQ broker.
     pub(crate) rocketmq: Rocketmq,
-    /// Brokers that are not weir's own.
+    /// Gateway mode for external brokers.
     pub(crate) gateway: Gateway,
-    /// The drop folder, and artifacts in general.
+    /// The plugin directory and artifact handling.
     pub(crate) plugins: Plugins,
-    /// Which lister answers.
+    /// Topic listing and its lister.
     pub(crate) listing: weir_listing::Config,
-    /// What one peer may make weir hold.
+    /// Resource limits for connections and clients.
     pub(crate) limits: Limits,
-    /// What is logged.
+    /// Logging.
     pub(crate) log: Log,
-    /// Limits and configuration of extensions, by class name.
+    /// Per-class limits and configuration of extensions.
     pub(crate) extensions: BTreeMap<ClassName, Extension>,
-    /// Which filters stand between which topics and subscriptions.
+    /// Bindings of filters to topics and subscriptions.
     pub(crate) bindings: Vec<BindingEntry>,
 }
 
-/// `[listen]`
+/// The `[listen]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Listen {
-    /// Where Pulsar clients connect; port 0 takes a free one. Default: "127.0.0.1:6650".
+    /// Address for Pulsar clients. Port 0 selects a free port. Default: "127.0.0.1:6650".
     pub(crate) pulsar: String,
-    /// Where admin calls, `/metrics` and the readiness address are served. Default: "127.0.0.1:8080".
+    /// Address of the admin API, `/metrics` and the readiness endpoint. Default: "127.0.0.1:8080".
     pub(crate) admin: String,
-    /// Where RocketMQ clients find their name server. Empty, as `rocketmq-broker` then is: RocketMQ is not
-    /// served. Default: "127.0.0.1:9876".
+    /// Address of the RocketMQ name server. Leave this and `rocketmq-broker` empty to disable RocketMQ.
+    /// Default: "127.0.0.1:9876".
     pub(crate) rocketmq_name_server: String,
-    /// Where RocketMQ clients find their broker, here and at the port less two. Port 0 takes a free one.
+    /// Address of the RocketMQ broker, which also listens two ports lower. Port 0 selects a free port.
     /// Default: "127.0.0.1:10911".
     pub(crate) rocketmq_broker: String,
-    /// Where consumers with a class filter send that filter, and pull. Empty: at the broker. Default:
-    /// "127.0.0.1:10921".
+    /// Address where class filter consumers upload their filter and pull. If empty, they use the broker's
+    /// address. Default: "127.0.0.1:10921".
     pub(crate) rocketmq_filter_server: String,
-    /// `host` or `host:port` that lookups tell clients to connect to. Empty: the address at which the
-    /// asking client reached us. Default: "".
+    /// `host` or `host:port` that lookups return. If empty, they return the address that the client connected
+    /// to. Default: "".
     pub(crate) advertised: String,
-    /// The token that registrations must bring once `admin` is not loopback. Empty: read from
+    /// Admin token, required for registrations if `admin` is not loopback. If empty, it is read from
     /// `token-file`. Default: "".
     pub(crate) token: String,
-    /// The file that holds the token. Empty: `token` in the data folder, made at the first start.
-    /// Default: "".
+    /// File that contains the token. If empty, `token` in the data directory is used and is generated on
+    /// first startup. Default: "".
     pub(crate) token_file: PathBuf,
 }
 
-/// `[storage]`
+/// The `[storage]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Storage {
-    /// The folder that holds everything weir keeps. Default: "data".
+    /// Data directory, which holds all persistent state. Default: "data".
     pub(crate) data: PathBuf,
-    /// A producer is answered once the disk has what it sent. Default: true.
+    /// Whether a message is synced to disk before the producer receives its receipt. Default: true.
     pub(crate) sync: bool,
-    /// A ledger is closed after so many entries. Default: 50000.
+    /// Entry count at which a ledger rolls over. Default: 50000.
     pub(crate) max_entries_per_ledger: u64,
-    /// … once it holds so many bytes. Default: "2GiB".
+    /// Size at which a ledger rolls over. Default: "2GiB".
     pub(crate) max_ledger_size: ByteSize,
-    /// … once it is so old. Default: "4h".
+    /// Age at which a ledger rolls over. Default: "4h".
     #[serde(with = "weir_units::duration")]
     pub(crate) max_ledger_age: Duration,
-    /// But not before it is so old. Default: "10m".
+    /// Minimum age of a ledger before it may roll over. Default: "10m".
     #[serde(with = "weir_units::duration")]
     pub(crate) min_ledger_age: Duration,
-    /// An acknowledged ledger is deleted when the topic is at least so large without it. Default: "0B".
+    /// Retention size. An acknowledged ledger is deleted if the topic is at least this large without it.
+    /// Default: "0B".
     #[serde(with = "retention::size")]
     pub(crate) retention_size: Option<ByteSize>,
-    /// … or when it was closed longer ago than this. Default: "0s".
+    /// Retention time. An acknowledged ledger is deleted this long after it was closed. Default: "0s".
     #[serde(with = "retention::time")]
     pub(crate) retention_time: Option<Duration>,
-    /// How often that is looked at. Default: "2m".
+    /// Interval between retention checks. Default: "2m".
     #[serde(with = "weir_units::duration")]
     pub(crate) retention_check: Duration,
 }
 
-/// `[offload]`
+/// The `[offload]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Offload {
-    /// A folder, `s3://bucket/folder`, `gs://bucket/folder` or `azure://container/folder`. Empty: nowhere.
-    /// Default: "".
+    /// Offload destination: a directory, `s3://bucket/prefix`, `gs://bucket/prefix` or
+    /// `azure://container/prefix`. Empty disables offloading. Default: "".
     pub(crate) to: String,
-    /// The address of the service, where it is not the cloud's own. Default: "".
+    /// Service endpoint, if it is not the cloud provider's default. Default: "".
     pub(crate) endpoint: String,
-    /// The region of an S3 bucket. Default: "".
+    /// Region of the S3 bucket. Default: "".
     pub(crate) region: String,
-    /// A file of variables as the clouds' own tools read them; they win over the environment's. Default: "".
+    /// File with the variables that the cloud providers' tools use. They override the environment. Default:
+    /// "".
     pub(crate) credentials_file: PathBuf,
-    /// Closed ledgers beyond so many bytes are offloaded by themselves. Default: "unlimited".
+    /// Size above which closed ledgers are offloaded automatically. Default: "unlimited".
     #[serde(with = "retention::size")]
     pub(crate) threshold_size: Option<ByteSize>,
-    /// … and those that were closed longer ago than this. Default: "unlimited".
+    /// Time after closing at which a ledger is offloaded automatically. Default: "unlimited".
     #[serde(with = "retention::time")]
     pub(crate) threshold_time: Option<Duration>,
-    /// When the copy on local disk is dropped, after a ledger was offloaded. Default: "4h".
+    /// Time after offloading at which the local copy of a ledger is deleted. Default: "4h".
     #[serde(with = "retention::time")]
     pub(crate) deletion_lag: Option<Duration>,
-    /// Where a ledger is read from until then. Default: "disk".
+    /// Preferred source for a ledger that is both on disk and in the object store. Default: "disk".
     pub(crate) read_first: ReadFirst,
-    /// How many topics are offloaded at one time. Default: 2.
+    /// Number of topics offloaded concurrently. Default: 2.
     pub(crate) concurrent_topics: usize,
-    /// How much of what was read from objects is kept in memory. Default: "64MiB".
+    /// Size of the in-memory cache of offloaded data. Default: "64MiB".
     pub(crate) cache: ByteSize,
-    /// How objects are packed. Default: "lz4".
+    /// Compression of offloaded objects. Default: "lz4".
     #[serde(with = "weir_units::text")]
     pub(crate) compression: Compression,
-    /// How often the object store is searched for objects that nothing knows of. Default: "1day".
+    /// Interval between scans for orphaned objects. Default: "1day".
     #[serde(with = "weir_units::duration")]
     pub(crate) sweep: Duration,
 }
 
-/// `[broker]`
+/// The `[broker]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Broker {
-    /// The cluster's name, as admin calls show it. Default: "standalone".
+    /// Cluster name reported by the admin API. Default: "standalone".
     pub(crate) cluster: String,
-    /// Topics come into being when a client first uses them. Default: true.
+    /// Whether topics are created automatically on first use. Default: true.
     pub(crate) auto_create_topics: bool,
-    /// The most partitions that a topic may have. Default: 1000.
+    /// Maximum partitions per topic. Default: 1000.
     pub(crate) max_partitions: u32,
-    /// A message that a filter broke on is judged again after this long, then after twice as long, …
-    /// Default: "1s".
+    /// Initial backoff before a withheld message is re-evaluated. It doubles after each failure. Default:
+    /// "1s".
     #[serde(with = "weir_units::duration")]
     pub(crate) withhold_first_pause: Duration,
-    /// … up to this. Default: "1m".
+    /// Maximum backoff for a withheld message. Default: "1m".
     #[serde(with = "weir_units::duration")]
     pub(crate) withhold_longest_pause: Duration,
-    /// When so many messages of a subscription are withheld, delivery pauses. Default: 1000.
+    /// Number of withheld messages at which delivery to a subscription pauses. Default: 1000.
     pub(crate) max_withheld: usize,
-    /// A withheld message is set aside in quarantine after so many tries. 0: never. Default: 10.
+    /// Attempts after which a withheld message is quarantined. 0 disables quarantine. Default: 10.
     pub(crate) quarantine_after: u32,
-    /// The most messages of a subscription that may be in quarantine; when one more is to be, delivery pauses.
-    /// Default: 100000.
+    /// Maximum quarantined messages per subscription. Delivery pauses if another message needs to be
+    /// quarantined. Default: 100000.
     pub(crate) max_quarantined: usize,
-    /// What a topic's new schema has to have in common with those that it has. Default: "FULL".
+    /// Default schema compatibility strategy. Default: "FULL".
     pub(crate) schema_compatibility: Compatibility,
-    /// What a producer sends again is stored once. Default: false.
+    /// Whether messages that a producer resends are deduplicated. Default: false.
     pub(crate) deduplication: bool,
-    /// After this time a message is acknowledged for those who did not. Default: "unlimited".
+    /// Time after which unacknowledged messages expire. Default: "unlimited".
     #[serde(with = "retention::time")]
     pub(crate) message_ttl: Option<Duration>,
 }
 
-/// `[rocketmq]`
+/// The `[rocketmq]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Rocketmq {
-    /// The broker's name, as routes have it. Default: "weir".
+    /// Broker name reported in topic routes. Default: "weir".
     pub(crate) broker_name: String,
-    /// How many queues a topic gets that comes into being, if its producer wants that many. Default: 8.
+    /// Number of queues of an auto-created topic, unless its producer requests fewer. Default: 8.
     pub(crate) default_queues: u32,
-    /// The most queues that a topic may have. Default: 1024.
+    /// Maximum queues per topic. Default: 1024.
     pub(crate) max_queues: u32,
-    /// Whether consumers may send filters of their own. If not, they can name what is installed. Default:
-    /// "loopback", which is true as long as RocketMQ clients are served on loopback alone.
+    /// Whether consumers may upload their own filters. Otherwise they can only name installed classes.
+    /// Default: "loopback", which allows uploads if RocketMQ is served only on loopback.
     pub(crate) upload: Upload,
-    /// How long messages wait that are sent, or come again, with a level of delay: the first is level 1. RocketMQ:
+    /// Delay of each delay level, starting at level 1, for delayed and retried messages. RocketMQ:
     /// `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".
     pub(crate) delay_levels: DelayLevels,
-    /// Messages are deleted after this time, whoever has read them, a ledger at once. RocketMQ: `fileReservedTime`.
-    /// Default: "3days".
+    /// Time after which messages are deleted, a ledger at a time, whether or not they were consumed.
+    /// RocketMQ: `fileReservedTime`. Default: "3days".
     #[serde(with = "retention::time")]
     pub(crate) retention_time: Option<Duration>,
-    /// … or once a queue is at least so large without them. Default: "unlimited".
+    /// Retention size. Messages are deleted if their queue is at least this large without them. Default:
+    /// "unlimited".
     #[serde(with = "retention::size")]
     pub(crate) retention_size: Option<ByteSize>,
 }
 
-/// `[gateway]`
+/// The `[gateway]` section.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Gateway {
-    /// The name servers of a RocketMQ cluster, `host:port` each: weir filters for its brokers, and has none of its own
-    /// for RocketMQ clients. Default: [].
+    /// Name servers of an external RocketMQ cluster, each as `host:port`. If set, weir filters for that
+    /// cluster's brokers and does not run its own RocketMQ broker. Default: [].
     pub(crate) rocketmq_name_servers: Vec<String>,
-    /// A folder in which several instances share what groups register. Empty: none does. Default: "".
+    /// Directory in which several instances share group registrations. Empty disables sharing. Default: "".
     pub(crate) registrations: PathBuf,
 }
 
-/// `[plugins]`
+/// The `[plugins]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Plugins {
-    /// The drop folder: artifacts put there are taken up while weir runs. Default: "plugins".
+    /// Plugin directory. Artifacts placed in it are loaded while weir runs. Default: "plugins".
     pub(crate) folder: PathBuf,
-    /// How often the folder is looked at where the system tells of no changes. Default: "1s".
+    /// Polling interval for the plugin directory if file change notifications are unavailable. Default: "1s".
     #[serde(with = "weir_units::duration")]
     pub(crate) poll: Duration,
-    /// If not empty, the only native libraries that are opened, by their SHA-256. Default: [].
+    /// SHA-256 allowlist for native libraries. Empty allows all. Default: [].
     pub(crate) native_sha256: Vec<String>,
-    /// The most native libraries that are held open. They are never closed, so each new version is one
-    /// more, until a restart. Default: 256.
+    /// Maximum loaded native libraries. They are never unloaded, so each new version counts until restart.
+    /// Default: 256.
     pub(crate) max_native_libraries: usize,
-    /// The largest artifact that is taken. Default: "64MiB".
+    /// Maximum artifact size. Default: "64MiB".
     pub(crate) max_artifact_size: ByteSize,
-    /// How many earlier versions of each class are kept on disk. Default: 3.
+    /// Number of previous versions of each class retained on disk. Default: 3.
     pub(crate) keep_versions: usize,
-    /// A new version of a filter has passed its trial after so many messages, one of a lister after a tenth as
-    /// many listings. 0: no trials. Default: 1000.
+    /// Trial length of a new filter version, in messages. A lister's trial is a tenth as many listings. 0
+    /// disables trials. Default: 1000.
     pub(crate) trial_messages: u64,
-    /// It is not taken back before so many messages, or a tenth as many listings. Default: 100.
+    /// Minimum messages, or a tenth as many listings, before a version on trial can be rolled back
+    /// automatically. Default: 100.
     pub(crate) trial_minimum: u64,
-    /// It is taken back when it breaks on more than this share of them. Default: "1%".
+    /// Failure rate above which a version on trial is rolled back. Default: "1%".
     pub(crate) trial_broken: Share,
-    /// How much of one processor all candidates together may have to judge beside what is in force.
-    /// Default: "10%".
+    /// Share of one CPU that all candidates together may use in shadow mode. Default: "10%".
     pub(crate) shadow_share: Share,
-    /// How much of one processor a replay may have. Default: "25%".
+    /// Share of one CPU that a replay may use. Default: "25%".
     pub(crate) replay_share: Share,
-    /// A replay ends after this long. Default: "10m".
+    /// Maximum duration of a replay. Default: "10m".
     #[serde(with = "weir_units::duration")]
     pub(crate) replay_longest: Duration,
 }
 
-/// `[limits]`
+/// The `[limits]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Limits {
-    /// The largest entry that a producer may send. Default: "5MiB".
+    /// Maximum size of an entry that a producer may send. Default: "5MiB".
     pub(crate) max_message_size: ByteSize,
-    /// Pulsar connections at one time; further ones are told so and closed. Default: 10000.
+    /// Maximum concurrent Pulsar connections. Further ones receive an error and are closed. Default: 10000.
     pub(crate) connections: usize,
-    /// Producers and consumers of one connection together. Default: 10000.
+    /// Maximum producers plus consumers per connection. Default: 10000.
     pub(crate) handles_per_connection: usize,
-    /// A connection that has not said hello by then is closed. Default: "10s".
+    /// Time allowed for a new connection to complete its handshake. Default: "10s".
     #[serde(with = "weir_units::duration")]
     pub(crate) handshake_timeout: Duration,
-    /// A silent peer is asked for a sign of life after this long, and closed after twice; so is one that takes
-    /// none of what waits for it. Default: "30s".
+    /// Keep-alive interval. An idle peer is pinged after one interval and disconnected after two, as is a
+    /// peer that reads none of its pending output. Default: "30s".
     #[serde(with = "weir_units::duration")]
     pub(crate) keep_alive: Duration,
-    /// Requests of one connection that wait for their answer; then reading stops. Default: 1000.
+    /// Maximum in-flight requests per connection. Reading pauses at the limit. Default: 1000.
     pub(crate) pending_requests: usize,
-    /// Bytes of one connection that were published and are not yet durable; then reading stops.
-    /// Default: "32MiB".
+    /// Maximum published bytes per connection that are not yet durable. Reading pauses at the limit. Default:
+    /// "32MiB".
     pub(crate) pending_publish: ByteSize,
-    /// Bytes of one connection that wait to be written to it; then delivery stops. Default: "16MiB".
+    /// Maximum bytes queued for writing to a connection. Delivery pauses at the limit. Default: "16MiB".
     pub(crate) pending_output: ByteSize,
-    /// Bytes of stored entries of one connection that are in memory on their way to its consumers, all
-    /// together; then nothing more is read for them. Default: "16MiB".
+    /// Maximum bytes of entries held in memory for all consumers of one connection. Reads for them pause at
+    /// the limit. Default: "16MiB".
     pub(crate) pending_deliveries: ByteSize,
-    /// The same of all connections together. Default: "256MiB".
+    /// Maximum bytes of entries held in memory for the consumers of all connections. Default: "256MiB".
     pub(crate) all_deliveries: ByteSize,
-    /// The largest body of an admin call, artifacts aside. Default: "1MiB".
+    /// Maximum body size of an admin request, excluding artifacts. Default: "1MiB".
     pub(crate) admin_body: ByteSize,
-    /// Connections to the admin address at one time; further ones wait. Default: 256.
+    /// Maximum concurrent admin connections. Further ones wait. Default: 256.
     pub(crate) admin_connections: usize,
-    /// A peer of the admin address that sends and takes next to nothing for this long is closed. An upload
-    /// is answered after its compilation, which may take two minutes. Default: "3m".
+    /// Idle timeout of an admin connection. The response to an upload follows compilation, which can take two
+    /// minutes. Default: "3m".
     #[serde(with = "weir_units::duration")]
     pub(crate) admin_idle: Duration,
-    /// Threads that call filters. 0: one for each processor. A spare one helps out while backlogs keep all of them. Default: 0.
+    /// Number of filter worker threads, or 0 for one per CPU. A spare thread handles other work while
+    /// backlogs occupy all of them. Default: 0.
     pub(crate) judging_threads: usize,
-    /// How long a stop waits for what is under way; half of it for clients that do not read. Default: "20s".
+    /// Maximum time that shutdown waits for work in flight. Clients that do not read get half of it. Default:
+    /// "20s".
     #[serde(with = "weir_units::duration")]
     pub(crate) drain_timeout: Duration,
 }
 
-/// `[log]`
+/// The `[log]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Log {
-    /// What is logged: a level, or levels by target (`info,weir_extension=debug`).
-    /// Default: "info,fjall=warn,lsm_tree=warn", as the engine of the store speaks up at each start.
+    /// Log filter: a level, or per-target levels (`info,weir_extension=debug`). Default:
+    /// "info,fjall=warn,lsm_tree=warn", because the storage engine logs at every startup.
     pub(crate) filter: String,
-    /// `"text"` for people or `"json"` for programs; both go to standard error. Default: "text".
+    /// Log format, `"text"` or `"json"`. Both go to standard error. Default: "text".
     pub(crate) format: LogFormat,
 }
 
-/// How a log line is written.
+/// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum LogFormat {
@@ -325,52 +331,52 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// `[extensions."class"]`
+/// An `[extensions."class"]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Extension {
-    /// How long it may take for one message; a batch gets more, up to a cap. Default: "50ms".
+    /// Time limit per message. A batch gets more, up to a cap. Default: "50ms".
     #[serde(with = "weir_units::duration")]
     pub(crate) deadline: Duration,
-    /// How much memory one instance may hold. Default: "64MiB".
+    /// Memory limit per instance. Default: "64MiB".
     pub(crate) memory: ByteSize,
-    /// What a component is given beside what each has: `"clock"`, to be told the time. Default: nothing.
+    /// Additional capabilities granted to a component: `"clock"` lets it read the time. Default: none.
     pub(crate) grants: Vec<Grant>,
-    /// Its configuration, checked against the schema that the artifact declares. Default: none.
+    /// Configuration of the class, validated against the schema that the artifact declares. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) config: Option<Value>,
 }
 
-/// `[[bindings]]`
+/// A `[[bindings]]` entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct BindingEntry {
-    /// One topic. Either this, `pattern` or `group`.
+    /// A single topic. Exactly one of `topic`, `pattern` and `group` must be set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) topic: Option<TopicName>,
     /// All topics whose name matches this regular expression.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pattern: Option<String>,
-    /// One RocketMQ topic, for one of its groups: `topic@group`.
+    /// A RocketMQ topic and consumer group, as `topic@group`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<String>,
-    /// The subscription; all of the topic's without one.
+    /// Subscription name. If omitted, the binding applies to all subscriptions of the topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subscription: Option<String>,
-    /// The filters, in the order in which they are asked.
+    /// Filters, in evaluation order.
     pub(crate) filters: Vec<FilterEntry>,
-    /// What becomes of a message that breaks a filter. Default: "withhold".
+    /// Policy for a message that a filter fails on. Default: "withhold".
     #[serde(default)]
     pub(crate) on_failure: OnFailure,
 }
 
-/// One filter of a binding: its class name, or that and a configuration.
+/// A filter in a binding: a class name, optionally with a configuration.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum FilterEntry {
-    /// `"demo.LateFlights"`
+    /// A bare class name, such as `"demo.LateFlights"`.
     Class(ClassName),
-    /// `{ class = "demo.LateFlights", config = { minutes = 5 } }`
+    /// A class with a configuration, such as `{ class = "demo.LateFlights", config = { minutes = 5 } }`.
     Configured(FilterRef),
 }
 
@@ -515,15 +521,15 @@ impl Default for Extension {
 }
 
 impl Config {
-    /// Whether RocketMQ clients are served by brokers that are not weir's own.
+    /// Returns whether weir is a gateway for external RocketMQ brokers.
     pub(crate) fn is_gateway(&self) -> bool {
         !self.gateway.rocketmq_name_servers.is_empty()
     }
 
-    /// The bindings of the file, as the filters' room takes them.
+    /// Converts the configured bindings to the type that `weir-filter` uses.
     ///
     /// # Errors
-    /// When one names none of topic, pattern and group, or several.
+    /// Fails if a binding does not set exactly one of topic, pattern and group.
     pub(crate) fn bindings(&self) -> Result<Vec<Binding>, String> {
         let of = |(i, entry): (usize, &BindingEntry)| {
             entry.binding().map_err(|reason| format!("bindings[{i}] {reason}"))
@@ -533,7 +539,7 @@ impl Config {
 }
 
 impl BindingEntry {
-    /// Its filters, in their order.
+    /// Returns the filters in evaluation order.
     pub(crate) fn filters(&self) -> impl Iterator<Item = FilterRef> {
         self.filters.iter().map(FilterEntry::to_ref)
     }
@@ -544,12 +550,12 @@ impl BindingEntry {
             (None, Some(pattern), None) => Target::Pattern(pattern.clone()),
             (None, None, Some(group)) => Target::Group(group.clone()),
             (None, None, None) => {
-                return Err("has neither topic, pattern nor group; expected one of them".to_owned());
+                return Err("has no topic, pattern or group; expected exactly one".to_owned());
             }
-            _ => return Err("has more than one of topic, pattern and group; expected one".to_owned()),
+            _ => return Err("has more than one of topic, pattern and group; expected exactly one".to_owned()),
         };
         if self.filters.is_empty() {
-            return Err("names no filter; expected filters = [\"class name\"]".to_owned());
+            return Err("has no filters; expected filters = [\"class name\"]".to_owned());
         }
         Ok(Binding {
             target,
@@ -562,7 +568,7 @@ impl BindingEntry {
 }
 
 impl<'de> Deserialize<'de> for FilterEntry {
-    /// As a [`FilterRef`], which says what is wrong with a class name.
+    /// Delegates to [`FilterRef`], which gives precise errors for invalid class names.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let filter = FilterRef::deserialize(deserializer)?;
         Ok(if filter.config.is_none() { Self::Class(filter.class) } else { Self::Configured(filter) })

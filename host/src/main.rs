@@ -1,20 +1,20 @@
-//! The weir daemon and its command line.
+//! The weir server and its command-line interface.
 //!
-//! | where | what |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | [`cli`] | the command line: what a person or a script asks for |
-//! | [`config`] | every key, where it may be set, what is wrong with it |
-//! | [`serve`] | opens the rooms below, binds the addresses, serves, drains |
-//! | [`pulsar`] | the listener for Pulsar clients: connections, commands, answers |
-//! | [`rocketmq`] | the listeners for RocketMQ clients: name server and broker |
-//! | [`admin`] | the admin address: Pulsar's REST, weir's own, metrics |
-//! | [`token`] | the token that registrations must bring |
-//! | [`metrics`] | what the listeners count |
-//! | [`buffers`] | the memory that a listener's connections share |
-//! | [`kept`] | bytes that keep something until they are written |
+//! | [`cli`] | command-line interface |
+//! | [`config`] | configuration keys, sources and validation |
+//! | [`serve`] | startup, wiring and graceful shutdown |
+//! | [`pulsar`] | Pulsar listener: connections, commands and responses |
+//! | [`rocketmq`] | RocketMQ listeners: name server and broker |
+//! | [`admin`] | admin server: Pulsar's REST API, weir's own API and metrics |
+//! | [`token`] | admin token required for registrations |
+//! | [`metrics`] | listener metrics |
+//! | [`buffers`] | memory budget shared by a listener's connections |
+//! | [`kept`] | bytes that hold a guard until they are written |
 //!
-//! No rule lives here: which topics a client sees, which messages a subscription gets and what an
-//! acknowledgement does is decided in the rooms below.
+//! This crate contains no domain logic. The library crates decide which topics a client sees, which messages
+//! a subscription receives, and what an acknowledgement does.
 
 mod admin;
 mod buffers;

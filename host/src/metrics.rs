@@ -1,51 +1,51 @@
-//! What weir counts of itself, for `/metrics` in Prometheus' text form.
+//! Listener metrics for the Prometheus `/metrics` endpoint.
 //!
-//! Nothing is labelled with what a peer chooses freely (a topic, a client's name): the number of series
-//! does not grow with use. What topics and extensions count is asked of them when they are shown.
+//! No label has a value chosen by a client, such as a topic or client name, so the number of series is
+//! bounded. Topic and extension metrics are collected from their owners at scrape time.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The counters of the listeners. Cheap to clone; clones count together.
+/// Counters and gauges of the listeners. Clones are cheap and share their values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
-    /// Pulsar connections that are open.
+    /// Open Pulsar connections.
     pub(crate) connections: Gauge,
-    /// Pulsar connections that were opened.
+    /// Total Pulsar connections opened.
     pub(crate) connections_opened: Counter,
-    /// Pulsar connections that were refused because there were too many.
+    /// Pulsar connections rejected because of the connection limit.
     pub(crate) connections_refused: Counter,
-    /// Pulsar connections that weir closed because of what the peer sent, or did not send.
+    /// Pulsar connections closed because of a protocol error or a timeout.
     pub(crate) protocol_errors: Counter,
-    /// RocketMQ connections that are open.
+    /// Open RocketMQ connections.
     pub(crate) rocketmq_connections: Gauge,
-    /// RocketMQ connections that were refused because there were too many.
+    /// RocketMQ connections rejected because of the connection limit.
     pub(crate) rocketmq_connections_refused: Counter,
-    /// RocketMQ connections that weir closed because of what the peer sent, or did not send.
+    /// RocketMQ connections closed because of a protocol error or a timeout.
     pub(crate) rocketmq_protocol_errors: Counter,
-    /// RocketMQ pulls that wait for a message.
+    /// RocketMQ pulls waiting for a message.
     pub(crate) rocketmq_waiting_pulls: Gauge,
-    /// RocketMQ pulls that wait for a filter: nothing judges for their group.
+    /// RocketMQ pulls waiting because their group has no usable filter.
     pub(crate) rocketmq_unfiltered_pulls: Gauge,
-    /// RocketMQ brokers whose filter server weir is.
+    /// External RocketMQ brokers with which weir is registered as a filter server.
     pub(crate) rocketmq_registrations: Gauge,
-    /// Messages taken from producers and durable.
+    /// Messages published and persisted.
     pub(crate) published_messages: Counter,
-    /// Their bytes, as stored.
+    /// Stored size of the published messages, in bytes.
     pub(crate) published_bytes: Counter,
-    /// Messages handed to consumers' connections.
+    /// Messages passed to consumer connections.
     pub(crate) delivered_messages: Counter,
-    /// Their bytes.
+    /// Size of the delivered messages, in bytes.
     pub(crate) delivered_bytes: Counter,
-    /// Topic listings answered.
+    /// Topic listings served.
     pub(crate) listings: Counter,
-    /// Topic listings that failed.
+    /// Failed topic listings.
     pub(crate) listings_failed: Counter,
 }
 
 impl Metrics {
-    /// Those that count for brokers that are not weir's own, too.
+    /// Returns the subset of metrics that the gateway also updates.
     pub(crate) fn of_gateway(&self) -> weir_gateway::Metrics {
         weir_gateway::Metrics {
             connections: self.rocketmq_connections.clone(),
@@ -58,58 +58,58 @@ impl Metrics {
         }
     }
 
-    /// Names them all in a registry.
+    /// Registers all metrics in `registry`.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let pulsar = registry.sub_registry_with_prefix("weir_pulsar");
-        pulsar.register("connections", "Connections that are open", self.connections.clone());
+        pulsar.register("connections", "Open connections", self.connections.clone());
         pulsar.register(
             "connections_opened",
-            "Connections that were opened",
+            "Connections opened",
             self.connections_opened.clone(),
         );
         pulsar.register(
             "connections_refused",
-            "Connections refused because there were too many",
+            "Connections rejected because of the connection limit",
             self.connections_refused.clone(),
         );
         pulsar.register(
             "protocol_errors",
-            "Connections closed because of what the peer sent or did not send",
+            "Connections closed because of a protocol error or a timeout",
             self.protocol_errors.clone(),
         );
         let rocketmq = registry.sub_registry_with_prefix("weir_rocketmq");
-        rocketmq.register("connections", "Connections that are open", self.rocketmq_connections.clone());
+        rocketmq.register("connections", "Open connections", self.rocketmq_connections.clone());
         rocketmq.register(
             "connections_refused",
-            "Connections refused because there were too many",
+            "Connections rejected because of the connection limit",
             self.rocketmq_connections_refused.clone(),
         );
         rocketmq.register(
             "protocol_errors",
-            "Connections closed because of what the peer sent or did not send",
+            "Connections closed because of a protocol error or a timeout",
             self.rocketmq_protocol_errors.clone(),
         );
         rocketmq.register(
             "waiting_pulls",
-            "Pulls that wait for a message",
+            "Pulls waiting for a message",
             self.rocketmq_waiting_pulls.clone(),
         );
         rocketmq.register(
             "unfiltered_pulls",
-            "Pulls that wait for a filter, since nothing judges for their group",
+            "Pulls waiting because their consumer group has no usable filter",
             self.rocketmq_unfiltered_pulls.clone(),
         );
         rocketmq.register(
             "registrations",
-            "Brokers, not weir's own, whose filter server weir is",
+            "External brokers with which weir is registered as a filter server",
             self.rocketmq_registrations.clone(),
         );
         let weir = registry.sub_registry_with_prefix("weir");
-        weir.register("published_messages", "Messages taken and durable", self.published_messages.clone());
-        weir.register("published_bytes", "Bytes of them, as stored", self.published_bytes.clone());
+        weir.register("published_messages", "Messages published and persisted", self.published_messages.clone());
+        weir.register("published_bytes", "Bytes of published messages, as stored", self.published_bytes.clone());
         weir.register("delivered_messages", "Messages sent to consumers", self.delivered_messages.clone());
-        weir.register("delivered_bytes", "Bytes of them", self.delivered_bytes.clone());
-        weir.register("listings", "Topic listings answered", self.listings.clone());
-        weir.register("listings_failed", "Topic listings that failed", self.listings_failed.clone());
+        weir.register("delivered_bytes", "Bytes of messages sent to consumers", self.delivered_bytes.clone());
+        weir.register("listings", "Topic listings served", self.listings.clone());
+        weir.register("listings_failed", "Failed topic listings", self.listings_failed.clone());
     }
 }

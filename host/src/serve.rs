@@ -1,4 +1,5 @@
-//! `weir serve`: open, bind, say so, serve, drain.
+//! Server lifecycle for `weir serve`: bind the listeners, open the components, print the banner, serve and
+//! drain.
 
 mod banner;
 mod credentials;
@@ -39,38 +40,40 @@ use crate::rocketmq;
 use crate::token::{self, Token};
 use folder::Folder;
 
-/// A signal that comes so soon after the first one is no second wish: a supervisor and a shell may each pass
-/// on the same one. Later ones mean "now".
+/// Signals within this time of the first are duplicates, because a supervisor and a shell may both forward
+/// the same one. A later signal forces an immediate exit.
 const SAME_WISH: Duration = Duration::from_secs(1);
 
-/// What weir makes in its data folder; the store, which is held against others, comes last.
+/// Entries that weir creates in the data directory. The store comes last because it holds the lock against
+/// other instances.
 const OF_DATA: [&str; 3] = [token::FILE, EXTENSIONS, STORE];
 const EXTENSIONS: &str = "extensions";
 const STORE: &str = "store";
 
-/// Everything that was opened; what a journey needs, from the disk to the doors.
+/// The components of a running server, from the store up to the services that the listeners use.
 struct House {
     broker: Arc<Broker>,
     queues: Arc<Queues>,
-    /// The threads that ask filters.
+    /// Filter worker threads.
     workers: Arc<Workers>,
     extensions: Arc<Extensions>,
     listing: Arc<Listing>,
     bindings: Arc<Bindings>,
-    /// Ends with the house.
+    /// Plugin directory watcher, stopped on drop.
     _watcher: Watcher,
 }
 
-/// Binds its addresses, opens the house, prints where they are, and serves until SIGTERM or SIGINT; then
-/// ends in order, or at once if another one comes after more than a second. While the house is opened, the admin address
-/// says so, and a signal ends weir at once.
+/// Binds the listeners, opens the components, prints the banner, and serves until SIGTERM or SIGINT.
+///
+/// Shutdown is graceful unless another signal arrives more than a second after the first. During startup the
+/// admin server reports progress, and a signal exits immediately.
 ///
 /// # Errors
-/// When something cannot be opened or bound; nothing is served then, no token was made, and folders that this start
-/// made are gone, unless somebody else has put something there.
+/// Fails if a component cannot be opened or an address cannot be bound. No token is generated in that case,
+/// and directories created by this startup are removed unless another process has put files in them.
 pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Result<()> {
-    // From here on a signal stops in good order, also while things are opened.
-    let mut signals = Signals::new().context("signals cannot be waited for")?;
+    // Install the handlers first, so that a signal during startup is also handled.
+    let mut signals = Signals::new().context("cannot install signal handlers")?;
     files::allow_all();
     let pulsar_listener = bind("listen.pulsar", &config.listen.pulsar).await?;
     let admin_listener = bind("listen.admin", &config.listen.admin).await?;
@@ -83,10 +86,10 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
     let pulsar_address = pulsar_listener.local_addr()?;
     let admin_address = admin_listener.local_addr()?;
     let loopback = admin_address.ip().is_loopback();
-    // What is wrong with it is said before anything is made.
+    // Report an invalid token file before creating anything.
     Token::look(&config.listen, &config.storage.data, loopback)?;
     let mut data = Folder::make(&config.storage.data)
-        .with_context(|| format!("data folder {} cannot be made", config.storage.data.display()))?;
+        .with_context(|| format!("cannot create data directory {}", config.storage.data.display()))?;
 
     let (stop_clients, stop_admin) = (CancellationToken::new(), CancellationToken::new());
     let start = admin::Start::new();
@@ -95,7 +98,7 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
     info!(admin = %admin_address, "starting");
     let opening = {
         let (config, start) = (config.clone(), Arc::clone(&start));
-        // Opens on a thread that may wait, within the runtime: the broker starts tasks of its own.
+        // Open on a blocking thread inside the runtime context, because the broker spawns tasks.
         let runtime = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || {
             let _inside = runtime.enter();
@@ -105,10 +108,11 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
         })
     };
     let (house, token) = tokio::select! {
-        opened = opening => opened.context("opening was given up")??,
+        opened = opening => opened.context("startup was aborted")??,
         name = signals.next() => {
-            // What is being opened may wait for an extension. The next start finds the folders as after a crash.
-            info!(signal = name, "stopped before everything was opened");
+            // Startup may be blocked on an extension, so do not wait for it. The next startup recovers as
+            // after a crash.
+            info!(signal = name, "stopped before startup completed");
             return Ok(());
         }
     };
@@ -188,45 +192,45 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
 
     tokio::select! {
         name = signals.next() => info!(signal = name, "stopping"),
-        ended = &mut calls => return Err(anyhow!("the admin listener ended: {ended:?}")),
+        ended = &mut calls => return Err(anyhow!("the admin listener stopped unexpectedly: {ended:?}")),
     }
     let asked = Instant::now();
     admin.ready.store(false, Ordering::Relaxed);
     let drained = async {
-        // Clients leave first, so that admin calls can be asked for as long as there is something to tell.
+        // Disconnect clients first, so that the admin API stays available during the drain.
         stop_clients.cancel();
         if let Err(error) = clients.await {
-            error!(%error, "the Pulsar listener ended badly");
+            error!(%error, "the Pulsar listener failed");
         }
         if let Some(clients) = rocketmq_clients
             && let Err(error) = clients.await
         {
-            error!(%error, "the RocketMQ listeners ended badly");
+            error!(%error, "the RocketMQ listeners failed");
         }
         house.queues.drain().await;
-        // By then the slowest client has been given up, so that cursors are written in any case.
+        // Slow clients have been disconnected by now, so the cursors are always persisted.
         house.broker.drain().await;
         stop_admin.cancel();
-        // Peers that dawdle over an admin call lose nothing by the end.
+        // Abandoning slow admin requests loses no data.
         if tokio::time::timeout(config.limits.drain_timeout / 4, calls).await.is_err() {
-            info!("admin calls under way were given up");
+            info!("abandoned admin requests that were still in flight");
         }
     };
     tokio::select! {
         () = tokio::time::sleep(config.limits.drain_timeout) => {
-            warn!("not everything under way could be ended in time (limits.drain-timeout)");
+            warn!("shutdown timed out with work still in flight (limits.drain-timeout)");
         }
         _ended = drained => info!("stopped"),
         name = signals.next_after(asked + SAME_WISH) => {
-            warn!(signal = name, "stopped at once: a second signal came");
+            warn!(signal = name, "received a second signal; exiting immediately");
         }
     }
     Ok(())
 }
 
 impl House {
-    /// Opens everything, from the disk up, and then obtains the token. What fails gives up what weir has put into
-    /// the data folder if that is new. Blocks.
+    /// Opens all components, starting with the store, and then obtains the token. Blocks. On failure, removes
+    /// weir's files from a newly created data directory.
     fn open(
         config: &Config,
         places: &config::Places,
@@ -237,8 +241,8 @@ impl House {
         let folder = &config.plugins.folder;
         let was_missing = !folder.exists();
         let plugins = Folder::make(folder)
-            .with_context(|| format!("plugins.folder {} cannot be made", folder.display()))?;
-        start.step("the store is opened (storage.data)");
+            .with_context(|| format!("cannot create plugins.folder {}", folder.display()))?;
+        start.step("opening the store (storage.data)");
         let store = open_store(config)?;
         let opened = Self::open_on(&store, config, places, start, was_missing).and_then(|house| {
             let token = Token::obtain(&config.listen, &config.storage.data, loopback)?;
@@ -250,7 +254,7 @@ impl House {
                 Ok(opened)
             }
             Err(error) => {
-                // It may lie in the data folder.
+                // The plugin directory may be inside the data directory.
                 drop(plugins);
                 data.set_aside(&OF_DATA);
                 Err(error)
@@ -265,7 +269,7 @@ impl House {
         start: &admin::Start,
         was_missing: bool,
     ) -> anyhow::Result<Self> {
-        start.step("extensions that were registered are opened");
+        start.step("loading registered extensions");
         let extensions = open_extensions(config)?;
         if was_missing {
             extensions.folder_was_missing(&config.plugins.folder);
@@ -274,10 +278,10 @@ impl House {
         let bindings = Arc::new(Bindings::with_shadows(shadows));
         let class = config.listing.class.clone();
         let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
-        let stored = Broker::stored_bindings(store).context("the bindings cannot be read")?;
+        let stored = Broker::stored_bindings(store).context("cannot read the stored bindings")?;
         let opened = Arc::new(AtomicBool::new(false));
-        // Before the folder is looked at: a file that changed while weir was not running may hold something
-        // else than what its class is bound as.
+        // Set this before scanning the plugin directory: a file that changed while weir was stopped may no
+        // longer be the kind of extension that its class is used as.
         extensions.set_usage({
             let soon: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
             let (bound, opened, class) = (Arc::downgrade(&bindings), Arc::clone(&opened), class.clone());
@@ -286,7 +290,7 @@ impl House {
                 if *asked == class {
                     return Some(Usage { configs: configs.clone(), ..Kind::Lister.into() });
                 }
-                // Bindings come one after another while the house is opened.
+                // During startup the bindings are still being added one at a time.
                 if !opened.load(Ordering::Acquire)
                     && let Some(usage) = usage_in(&soon, asked)
                 {
@@ -295,8 +299,8 @@ impl House {
                 bound.upgrade()?.usage(asked)
             }
         });
-        // What the folder holds comes first: the listing, and bindings with a configuration, ask for it.
-        start.step("what the drop folder holds is opened (plugins.folder)");
+        // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
+        start.step("loading the plugin directory (plugins.folder)");
         let watcher = watch(config, &extensions)?;
         let wrong = named::Named::look(config, &extensions, named::Seen::Whole).wrong;
         if !wrong.is_empty() {
@@ -308,7 +312,7 @@ impl House {
             .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
         let index = Arc::new(Index::default());
         extensions.configured(&class, Kind::Lister, config.listing.config.as_ref()).with_context(|| {
-            format!("listing.class is \"{class}\", and no topic could be listed: weir does not start")
+            format!("cannot start: topic listing is unavailable with listing.class \"{class}\"")
         })?;
         let listing =
             Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
@@ -317,8 +321,8 @@ impl House {
             threads => threads,
         };
         let max_message_size = config.limits.max_message_size.bytes();
-        // Clients count a message or chunk without its headers: what their limit allows is an entry that is
-        // larger by what a frame may have in addition. One larger still is a frame that is too large.
+        // Clients apply their size limit to a message or chunk without its headers, so an entry may exceed it
+        // by the frame padding. Anything larger is rejected as an oversized frame.
         let max_entry = max_message_size + FRAME_PADDING;
         let options = BrokerOptions {
             cluster: config.broker.cluster.clone(),
@@ -345,13 +349,13 @@ impl House {
                 retention: None,
             },
         };
-        start.step("topics are read");
+        start.step("loading topics");
         offload::open(config, store)?;
         let decoder = Arc::new(PulsarEntries::new(max_entry));
         let workers = Arc::new(Workers::new(threads));
         let broker =
             Broker::open(store, index, Arc::clone(&bindings), Arc::clone(&workers), decoder, options)
-                .context("the broker cannot be opened")?;
+                .context("cannot open the broker")?;
         let queues = QueueOptions {
             max_queues: config.rocketmq.max_queues,
             retention: Retention {
@@ -361,9 +365,9 @@ impl House {
             },
             ..QueueOptions::default()
         };
-        let queues = Queues::open(store, queues).context("the queues of RocketMQ topics cannot be read")?;
+        let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
         opened.store(true, Ordering::Release);
-        info!(folder = %config.storage.data.display(), topics = broker.figures().topics, "store opened");
+        info!(directory = %config.storage.data.display(), topics = broker.figures().topics, "store opened");
         Ok(Self { broker, queues, workers, extensions, listing, bindings, _watcher: watcher })
     }
 }
@@ -374,8 +378,8 @@ fn open_store(config: &Config) -> anyhow::Result<Store> {
         max_entries_per_ledger: config.storage.max_entries_per_ledger,
         sync_appends: config.storage.sync,
     };
-    // It has logged what it repaired.
-    let (store, _) = Store::open(&folder, options).context("the store cannot be opened")?;
+    // The store has already logged any repairs.
+    let (store, _) = Store::open(&folder, options).context("cannot open the store")?;
     store.set_rolling(Rolling {
         max_bytes: config.storage.max_ledger_size.0,
         max_age: config.storage.max_ledger_age,
@@ -386,22 +390,22 @@ fn open_store(config: &Config) -> anyhow::Result<Store> {
 
 fn open_extensions(config: &Config) -> anyhow::Result<Arc<Extensions>> {
     Extensions::open(options(config, extensions_folder(config)), builtins())
-        .context("the extensions that were registered cannot be read")
+        .context("cannot read the registered extensions")
 }
 
-/// Where registrations and their artifacts are kept.
+/// Returns the directory that stores registrations and their artifacts.
 pub(crate) fn extensions_folder(config: &Config) -> PathBuf {
     config.storage.data.join(EXTENSIONS)
 }
 
-/// The extensions that are parts of weir.
+/// Returns the built-in extensions.
 pub(crate) fn builtins() -> Vec<weir_extension::Builtin> {
     let mut builtins = weir_filter::builtins();
     builtins.push(weir_listing::property_equality());
     builtins
 }
 
-/// What `[plugins]` and `[extensions]` say, for extensions kept in `folder`.
+/// Builds the registry options from `[plugins]` and `[extensions]`, for extensions stored in `dir`.
 pub(crate) fn options(config: &Config, folder: PathBuf) -> weir_extension::Options {
     let limits = |extension: &config::Extension| weir_extension::Limits {
         deadline: extension.deadline,
@@ -436,7 +440,7 @@ fn watch(config: &Config, extensions: &Arc<Extensions>) -> anyhow::Result<Watche
     let folder = &config.plugins.folder;
     let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
     let started = Watcher::start(Arc::clone(extensions), folder.clone(), options);
-    started.with_context(|| format!("plugins.folder {} cannot be watched", folder.display()))
+    started.with_context(|| format!("cannot watch plugins.folder {}", folder.display()))
 }
 
 async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Listeners>> {
@@ -448,11 +452,11 @@ async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Liste
     rocketmq::Listeners::bind(name_server, broker, filter_server).await.map(Some).map_err(
         |(key, address, error)| {
             let second =
-                if key == "listen.rocketmq-broker" { " (it takes its port less two as well)" } else { "" };
+                if key == "listen.rocketmq-broker" { " (the broker also listens two ports lower)" } else { "" };
             anyhow::Error::from(error).context(format!(
-                "{key}: {address} cannot be listened on{second}; is another weir, or RocketMQ, running? \
-             (--set {key}=HOST:PORT chooses another, and nothing at both listen.rocketmq-name-server and \
-             listen.rocketmq-broker turns RocketMQ off)"
+                "{key}: cannot listen on {address}{second}; is another weir or RocketMQ running? \
+                     (choose another address with --set {key}=HOST:PORT, or disable RocketMQ by leaving \
+                     both listen.rocketmq-name-server and listen.rocketmq-broker empty)"
             ))
         },
     )
@@ -460,7 +464,8 @@ async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Liste
 
 async fn bind(key: &str, address: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| {
-        format!("{key}: {address} cannot be listened on; is another weir running? (--set {key}=HOST:PORT chooses another)")
+        format!("{key}: cannot listen on {address}; is another weir running? (choose another address with \
+             --set {key}=HOST:PORT)")
     })
 }
 
@@ -468,16 +473,16 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// SIGTERM and SIGINT.
+/// Handlers for SIGTERM and SIGINT.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// Sent with a write beyond `ulimit -f`. Listened to, so that the write fails and weir lives: the store
-    /// knows how to wait for room.
+    /// SIGXFSZ, raised by a write beyond `ulimit -f`. Handling it makes the write fail instead of killing the
+    /// process, and the store then waits for space.
     _file_size: Signal,
 }
 
-/// SIGXFSZ has this number on all systems that we run on.
+/// The number of SIGXFSZ on all supported platforms.
 const FILE_SIZE_SIGNAL: i32 = 25;
 
 impl Signals {
@@ -496,7 +501,7 @@ impl Signals {
         }
     }
 
-    /// The first one that comes after this time.
+    /// Returns the first signal that arrives after `time`.
     async fn next_after(&mut self, time: Instant) -> &'static str {
         loop {
             let name = self.next().await;

@@ -1,8 +1,8 @@
-//! The token that registrations over the network must bring.
+//! Admin token that authenticates registrations over the network.
 //!
-//! It is needed as soon as the admin address can be reached from elsewhere, or when one was configured.
-//! Configured, read from a file, or made at the first start: 32 random bytes, kept in the data folder
-//! where only its owner can read it, and shown once.
+//! A token is required if the admin address is reachable from other hosts, or if one is configured. It comes
+//! from the configuration or a file, or is generated on first startup. A generated token is 32 random bytes,
+//! is stored in the data directory with owner-only permissions, and is printed once.
 
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 
 use crate::config::Listen;
 
-/// The token in force.
+/// The admin token.
 #[derive(Clone)]
 pub(crate) struct Token {
     secret: String,
-    /// The file that it was written to just now; `None` if it was there before.
+    /// The file written, if this startup generated the token.
     pub(crate) made: Option<PathBuf>,
 }
 
-/// Why there is no token.
+/// An error reading or creating the token file.
 #[derive(Debug, thiserror::Error)]
 #[error("token file {file} cannot be {what}: {source}")]
 pub(crate) struct TokenError {
@@ -27,27 +27,28 @@ pub(crate) struct TokenError {
     source: std::io::Error,
 }
 
-/// Its name in the data folder.
+/// Name of the token file in the data directory.
 pub(crate) const FILE: &str = "token";
 const RANDOM_BYTES: usize = 32;
 
-/// Where the token is.
+/// Result of looking for an existing token.
 #[derive(Debug)]
 pub(crate) enum Found {
-    /// None is needed.
+    /// No token is required.
     NotNeeded,
-    /// It was there.
+    /// A token already exists.
     There(Token),
-    /// It is to be made, in this file.
+    /// A token must be generated and written to this file.
     Missing(PathBuf),
 }
 
 impl Token {
-    /// The token that calls must bring, or `None` where none is needed. One that is made here is shown by this
-    /// start or never: to be called once nothing else can go wrong.
+    /// Returns the token, generating it if necessary, or `None` if no token is required.
+    ///
+    /// A generated token is printed only by this startup, so call this after every other step that can fail.
     ///
     /// # Errors
-    /// When its file cannot be read or made.
+    /// Fails if the token file cannot be read or created.
     pub(crate) fn obtain(listen: &Listen, data: &Path, loopback: bool) -> Result<Option<Self>, TokenError> {
         match Self::look(listen, data, loopback)? {
             Found::NotNeeded => Ok(None),
@@ -56,10 +57,10 @@ impl Token {
         }
     }
 
-    /// Looks for the token, and makes nothing.
+    /// Looks for an existing token without generating one.
     ///
     /// # Errors
-    /// When its file cannot be read, or is empty.
+    /// Fails if the token file is unreadable or empty.
     pub(crate) fn look(listen: &Listen, data: &Path, loopback: bool) -> Result<Found, TokenError> {
         if !listen.token.is_empty() {
             return Ok(Found::There(Self { secret: listen.token.clone(), made: None }));
@@ -76,7 +77,7 @@ impl Token {
                     secret if secret.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {
                         return Ok(Found::There(Self { secret: secret.to_owned(), made: None }));
                     }
-                    _ => "it holds several lines, or a character that is not ASCII; no client could send it",
+                    _ => "it contains several lines or a non-ASCII character, which clients cannot send",
                 };
                 let source = std::io::Error::new(std::io::ErrorKind::InvalidData, reason);
                 Err(TokenError { file, what: "used", source })
@@ -93,18 +94,19 @@ impl Token {
             let file = file.clone();
             move |source| TokenError { file, what, source }
         };
-        let secret = random().map_err(refuse("made"))?;
+        let secret = random().map_err(refuse("generated"))?;
         write(&file, &secret).map_err(refuse("written"))?;
         Ok(Self { secret, made: Some(file) })
     }
 
-    /// Whether this is the token. Takes the same time wherever the first difference lies.
+    /// Returns whether `offered` is the token. The comparison time does not depend on the position of the
+    /// first difference.
     pub(crate) fn matches(&self, offered: &str) -> bool {
         let (ours, theirs) = (self.secret.as_bytes(), offered.as_bytes());
         ours.len() == theirs.len() && ours.iter().zip(theirs).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
     }
 
-    /// The text itself, for the start line.
+    /// Returns the secret, for the startup banner.
     pub(crate) fn reveal(&self) -> &str {
         &self.secret
     }
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_needs_none_unless_one_is_set() {
+    fn loopback_requires_no_token_unless_configured() {
         let data = tempfile::tempdir().unwrap();
         let none = Path::new("");
         assert!(Token::obtain(&listen("", none), data.path(), true).unwrap().is_none());
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_made_at_the_first_start_and_kept() {
+    fn token_is_generated_once_and_reused() {
         let data = tempfile::tempdir().unwrap();
         let looked = Token::look(&listen("", Path::new("")), data.path(), false).unwrap();
         assert!(matches!(looked, Found::Missing(file) if !file.exists()));
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configured_file_must_be_there_and_not_empty() {
+    fn configured_file_must_exist_and_contain_a_valid_token() {
         let data = tempfile::tempdir().unwrap();
         let file = data.path().join("mine");
         let error = Token::obtain(&listen("", &file), data.path(), true).unwrap_err().to_string();

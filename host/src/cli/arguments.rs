@@ -102,7 +102,7 @@ mod tests {
             (message("5:3:x").err(), "expected ledger:entry"),
             (message("5:3:0:0:0").err(), "expected ledger:entry"),
             (class("").err(), "1 to 255 characters"),
-            (class("a b").err(), "holds ' '"),
+            (class("a b").err(), "contains ' '"),
             (topic("").err(), "is empty"),
             (topic("a/b").err(), "expected persistent://tenant/namespace/topic"),
             (topic("x://a").err(), "expected persistent or non-persistent"),

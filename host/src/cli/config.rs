@@ -94,7 +94,7 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
             ("offload.credentials-file", check_credentials_file(&config.offload)),
         ];
         for (key, checked) in secrets {
-            let is_known = wrong.iter().any(|wrong| wrong.key == key || wrong.key == "offload.to");
+            let is_known = wrong.iter().any(|issue| issue.key == key || issue.key == "offload.to");
             if let (Err(error), false) = (checked, is_known) {
                 wrong.push(
                     places.wrong(key.to_owned(), format!("cannot be used: {}", output::in_words(&error))),
@@ -102,7 +102,7 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
             }
         }
     }
-    let lost = wrong.iter().any(|wrong| says_where_extensions_lie(&wrong.key));
+    let lost = wrong.iter().any(|issue| says_where_extensions_lie(&issue.key));
     let rehearsed = (!file_only && !lost).then(|| rehearse(&config));
     if let Some(rehearsed) = &rehearsed {
         let named = rehearsed.named.wrong.iter().cloned();
@@ -193,7 +193,7 @@ mod tests {
         let data = format!("storage.data={}", home.path().join("data").display());
         let error = check(&file, vec![data], false, Format::Json).unwrap_err();
         let Some(ConfigError::Wrong(wrong)) = error.downcast_ref() else { panic!("{error:#}") };
-        assert_eq!(wrong.iter().map(|wrong| &*wrong.key).collect::<Vec<_>>(), ["limits.connections"]);
+        assert_eq!(wrong.iter().map(|issue| &*issue.key).collect::<Vec<_>>(), ["limits.connections"]);
     }
 
     #[test]

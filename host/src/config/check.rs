@@ -1,8 +1,7 @@
-//! What the configuration as a whole must hold to, beyond the types of its keys.
+//! Configuration validation beyond the types of the keys.
 //!
-//! Each key either has a line here or is one of which any value is right; a test goes through all of them.
-//! Upper bounds keep out what nobody means (a pause of a thousand years, a million threads), not what is
-//! merely much.
+//! Each key either has a check here or accepts any value, which a test enforces. Upper bounds reject only
+//! implausible values, such as a backoff of a thousand years or a million threads.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -18,29 +17,29 @@ use weir_store::Address;
 
 use super::{BindingEntry, ByteSize, Config, Limits, Listen, Offload};
 
-/// The longest time that any key may name: what waits for longer is never missed, and moments further
-/// away than some centuries cannot be counted. A year.
+/// Maximum of any duration key: one year. Longer waits have no practical use, and instants several centuries
+/// away overflow.
 const LONGEST: Duration = Duration::from_secs(31_557_600);
 
-/// More threads than this are a slip of the keyboard.
+/// Maximum of any thread count. A larger value is assumed to be a typo.
 const MOST_THREADS: u64 = 1024;
 
-/// A page of WebAssembly memory: an instance with less cannot be made.
+/// One WebAssembly memory page. An instance cannot be created with less.
 const LEAST_MEMORY: ByteSize = ByteSize(64 << 10);
 
-/// The most that `plugins.max-artifact-size` may say: an artifact is read whole, into memory.
+/// Upper bound of `plugins.max-artifact-size`, because an artifact is read into memory in full.
 pub(crate) const LARGEST_ARTIFACT: ByteSize = ByteSize(1 << 30);
 
-/// What is wrong with one key.
+/// A validation error in one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Problem {
-    /// The key, dotted: `limits.keep-alive`, `bindings[2]`.
+    /// Dotted key, such as `limits.keep-alive` or `bindings[2]`.
     pub(super) key: String,
-    /// What it holds and what was expected; follows the key in a sentence.
+    /// The actual and the expected value, phrased to follow the key in a sentence.
     pub(super) reason: String,
 }
 
-/// Looks at everything, once, at the start: all that is wrong, in the order of `conf/host.toml`.
+/// Validates the whole configuration and returns all problems, in the order of `conf/host.toml`.
 pub(super) fn problems(config: &Config) -> Vec<Problem> {
     let mut found = Findings::default();
     listen(&config.listen, config.is_gateway(), &mut found);
@@ -49,7 +48,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
 
     let storage = &config.storage;
     found.number("storage.max-entries-per-ledger", storage.max_entries_per_ledger, 1..=u64::MAX);
-    // What a topic keeps at least: the open ledger never goes.
+    // This is the minimum that a topic retains, because the open ledger is never deleted.
     found.size("storage.max-ledger-size", storage.max_ledger_size, ByteSize(1024)..=ByteSize(1 << 40));
     found.span("storage.max-ledger-age", storage.max_ledger_age, Duration::from_millis(1));
     found.span("storage.min-ledger-age", storage.min_ledger_age, Duration::ZERO);
@@ -61,7 +60,8 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     let [keeps_size, keeps_time] =
         [storage.retention_size != Some(ByteSize(0)), storage.retention_time != Some(Duration::ZERO)];
     let keeps_nothing = |other| {
-        format!("keeps nothing as long as {other} is 0: a ledger goes for either; \"unlimited\" is no limit")
+        format!("has no effect while {other} is 0, because a ledger is deleted when either limit is reached; \
+             use \"unlimited\" to disable a limit")
     };
     found.require("storage.retention-size", !keeps_size || keeps_time, || {
         keeps_nothing("storage.retention-time")
@@ -109,13 +109,13 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
 
     for address in &config.gateway.rocketmq_name_servers {
         found.require("gateway.rocketmq-name-servers", host_and_port(address).is_some(), || {
-            format!("holds {address:?}, expected host:port, as in \"10.0.0.7:9876\"")
+            format!("contains {address:?}, expected host:port, such as \"10.0.0.7:9876\"")
         });
     }
 
     let shared = &config.gateway.registrations;
     found.require("gateway.registrations", shared.is_dir() || shared.as_os_str().is_empty(), || {
-        format!("is {}, expected a folder that is there: all instances have the same one", shared.display())
+        format!("is {}, expected an existing directory that all instances share", shared.display())
     });
 
     let plugins = &config.plugins;
@@ -123,7 +123,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     for digest in &plugins.native_sha256 {
         let is_digest = digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit());
         found.require("plugins.native-sha256", is_digest, || {
-            format!("holds {digest:?}, expected 64 hex digits")
+            format!("contains {digest:?}, expected 64 hex digits")
         });
     }
     found.count("plugins.max-native-libraries", plugins.max_native_libraries, 0..=100_000);
@@ -137,7 +137,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     });
 
     found.require("plugins.replay-share", plugins.replay_share.0 > 0, || {
-        "is 0%, expected more: a replay would wait for ever".to_owned()
+        "is 0%, expected a positive share; a replay would never make progress".to_owned()
     });
     found.span("plugins.replay-longest", plugins.replay_longest, Duration::from_secs(1));
 
@@ -161,16 +161,16 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
         let key = &format!("listing.rules[{at}]");
         found.require(key, !rule.properties.is_empty(), || "has no properties".to_owned());
         found.require(key, !rule.properties.contains_key(""), || {
-            "has a property without a name, which no client may send".to_owned()
+            "has a property with an empty name, which clients cannot send".to_owned()
         });
         if let Some(version) = rule.client_version.as_deref().filter(|version| version.contains('*')) {
             found.add(
                 key,
-                format!("has the client-version {version:?}; expected what versions begin with, and no *"),
+                format!("has the client-version {version:?}; expected a version prefix without *"),
             );
         }
         if let Some(first) = listing.rules[..at].iter().position(|first| first.covers(rule)) {
-            found.add(key, format!("is never taken: listing.rules[{first}] is, for all that it fits"));
+            found.add(key, format!("is unreachable: listing.rules[{first}] matches every client that it matches"));
         }
         let (n, most) = (rule.properties.len(), listing.max_properties);
         found.require(key, n <= most, || {
@@ -180,7 +180,8 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
         let (longest, most) = (lengths.max().unwrap_or(0), listing.max_property_length);
         found.require(key, longest <= most, || {
             format!(
-                "has {longest} bytes in a property, expected at most listing.max-property-length, which is {most}"
+                "has a property of {longest} bytes, expected at most listing.max-property-length, \
+                     which is {most}"
             )
         });
     }
@@ -192,7 +193,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     for (class, extension) in &config.extensions {
         let key = |name: &str| format!("extensions.\"{class}\".{name}");
         found.span(&key("deadline"), extension.deadline, Duration::from_micros(1));
-        // More is not addressed by a component.
+        // A component cannot address more than 4 GiB.
         found.size(&key("memory"), extension.memory, LEAST_MEMORY..=ByteSize(4 << 30));
         found.config(&key("config"), extension.config.as_ref());
     }
@@ -200,14 +201,15 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     found.0
 }
 
-/// What is logged, as `log.filter` writes it.
+/// Parses `log.filter`.
 ///
 /// # Errors
-/// When it is not a level, nor levels by target. A word alone would be taken for a target, of which
-/// everything is logged: a level with a slip in it would silence all the rest.
+/// Fails unless every directive has a level. `EnvFilter` treats a bare word as a target, so a misspelled
+/// level would silence all other logging.
 pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
     let expected =
-        "expected a level (error, warn, info, debug, trace, off), or target=level, with commas between";
+        "expected a comma-separated list of levels (error, warn, info, debug, trace, off) or \
+             target=level pairs";
     let mut depth = 0_usize;
     let directives = text.split(|c: char| {
         depth = match c {
@@ -219,13 +221,13 @@ pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
     });
     for directive in directives.map(str::trim) {
         let level = match directive.rsplit_once('=') {
-            // A span, of which everything is logged.
+            // A span directive without a level enables everything in that span.
             _ if directive.ends_with(']') => continue,
             Some((_, level)) => level,
             None => directive,
         };
         if level.is_empty() || level.parse::<LevelFilter>().is_err() {
-            return Err(format!("is {text:?}, of which {directive:?} has no level; {expected}"));
+            return Err(format!("is {text:?}, in which {directive:?} has no valid level; {expected}"));
         }
     }
     EnvFilter::try_new(text).map_err(|error| format!("is {text:?}: {error}; {expected}"))
@@ -243,41 +245,42 @@ fn listen(listen: &Listen, is_gateway: bool, found: &mut Findings) {
     let both = name_server.is_empty() == broker.is_empty();
     found.require("listen.rocketmq-broker", both || is_gateway, || {
         let other = if broker.is_empty() { "is empty" } else { "is set" };
-        format!("{other}, and listen.rocketmq-name-server is not; expected both, or neither")
+        format!("{other}, but listen.rocketmq-name-server is not; set both or neither")
     });
     found.require(
         "listen.rocketmq-filter-server",
         !is_gateway || !listen.rocketmq_filter_server.is_empty(),
-        || "is empty, expected host:port, since gateway.rocketmq-name-servers is set".to_owned(),
+        || "is empty, expected host:port because gateway.rocketmq-name-servers is set".to_owned(),
     );
     let served = addresses.into_iter().filter(|(key, address)| {
-        // Without both, RocketMQ is not served.
+        // Empty RocketMQ addresses disable those listeners.
         !(key.starts_with("listen.rocketmq") && address.is_empty())
     });
     for (key, address) in served {
         found.require(key, host_and_port(address).is_some(), || {
-            format!("is {address:?}, expected host:port without a scheme, as in \"127.0.0.1:6650\"")
+            format!("is {address:?}, expected host:port without a scheme, such as \"127.0.0.1:6650\"")
         });
     }
     for (i, (key, address)) in addresses.iter().enumerate() {
         for (other, taken) in &addresses[..i] {
             if let (Some(own), Some(first)) = (host_and_port(address), host_and_port(taken)) {
                 found.require(key, !meet(own, first), || {
-                    format!("is {address:?}, which {other} takes already ({taken:?})")
+                    format!("is {address:?}, which conflicts with {other} ({taken:?})")
                 });
             }
         }
     }
-    // The port less two is listened on, too.
+    // The broker also listens two ports lower.
     let port = host_and_port(broker).map_or(0, |(_, port)| port);
     found.require("listen.rocketmq-broker", !(1..=2).contains(&port), || {
-        format!("has the port {port}, expected one above 2: the port less two is listened on, too")
+        format!("has port {port}, expected a port above 2 because the broker also listens two ports lower")
     });
     if let Some((host, port @ 3..)) = host_and_port(broker).filter(|_| !is_gateway) {
         for (key, address) in addresses {
             let is_taken = host_and_port(address).is_some_and(|own| meet(own, (host, port - 2)));
             found.require(key, !is_taken, || {
-                format!("is {address:?}, which listen.rocketmq-broker takes already: it also listens two ports lower")
+                format!("is {address:?}, which conflicts with listen.rocketmq-broker: the broker also \
+                     listens two ports lower")
             });
         }
     }
@@ -286,11 +289,11 @@ fn listen(listen: &Listen, is_gateway: bool, found: &mut Findings) {
     });
     let both = !listen.token.is_empty() && !listen.token_file.as_os_str().is_empty();
     found.require("listen.token", !both, || {
-        "is set, and listen.token-file is too; one of them has to go".to_owned()
+        "is set together with listen.token-file; remove one of them".to_owned()
     });
-    // It comes in a header, after a space.
+    // Clients send the token in a header, after a space.
     found.require("listen.token", listen.token.bytes().all(|b| b.is_ascii_graphic()), || {
-        "holds a space, or a character that is not ASCII; no client could send it".to_owned()
+        "contains a space or a non-ASCII character, which clients cannot send".to_owned()
     });
 }
 
@@ -301,7 +304,8 @@ fn host_and_port(address: &str) -> Option<(&str, u16)> {
     (is_ip || is_host_name(host)).then_some((host, port.parse().ok()?))
 }
 
-/// A name or an IPv4 address. Resolvers also accept short forms of the latter, such as `127.1`.
+/// Returns whether `host` is a host name or an IPv4 address. Resolvers also accept short IPv4 forms such as
+/// `127.1`.
 fn is_host_name(host: &str) -> bool {
     if host.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         return host.split('.').count() <= 4 && host.split('.').all(|part| part.parse::<u8>().is_ok());
@@ -309,7 +313,7 @@ fn is_host_name(host: &str) -> bool {
     host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
 }
 
-/// Whether two listeners cannot both be had. Port 0 is a free one.
+/// Returns whether two listen addresses conflict. Port 0 never conflicts.
 fn meet((one, port): (&str, u16), (other, same): (&str, u16)) -> bool {
     let ip = |host: &str| match host.trim_start_matches('[').trim_end_matches(']') {
         "localhost" => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
@@ -323,7 +327,7 @@ fn meet((one, port): (&str, u16), (other, same): (&str, u16)) -> bool {
     port == same && port != 0 && (equal || everywhere(one) || everywhere(other))
 }
 
-/// `host`, `host:port`, an IPv6 address with or without brackets.
+/// Returns whether `text` is `host`, `host:port`, or an IPv6 address with or without brackets.
 fn is_host(text: &str) -> bool {
     let bracketed = |host: &str| {
         let inside = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
@@ -334,9 +338,9 @@ fn is_host(text: &str) -> bool {
     with_port || is_host_name(text) || bracketed(text) || text.parse::<Ipv6Addr>().is_ok()
 }
 
-/// Refuses paths that would be taken literally although something else was meant.
+/// Rejects paths that would be used literally although the operator meant something else.
 ///
-/// `~` is not expanded: it has always named a directory, and expanding it would hide the data stored there.
+/// `~` is not expanded because it may name an existing directory, whose data the expansion would hide.
 fn paths(config: &Config, found: &mut Findings) {
     let objects = config.offload.to.strip_prefix("file://").unwrap_or(&config.offload.to);
     let objects = if objects.contains("://") { "" } else { objects };
@@ -350,11 +354,12 @@ fn paths(config: &Config, found: &mut Findings) {
     ] {
         let path = path.to_string_lossy();
         let reason = if path.starts_with(['~', '$', '%']) {
-            "weir expands neither ~ nor variables; write the full path, or put ./ in front for a directory of that name"
+            "weir does not expand ~ or variables; use the full path, or prefix ./ for a directory \
+                 with that literal name"
         } else if path.contains("://") {
             "expected a local path, not a URL"
         } else if path.contains(char::is_control) {
-            "it holds a control character, such as a line end or a backslash escape"
+            "it contains a control character, such as a newline from a backslash escape"
         } else {
             continue;
         };
@@ -365,21 +370,21 @@ fn paths(config: &Config, found: &mut Findings) {
 fn folders(config: &Config, found: &mut Findings) {
     let (data, plugins) = (&config.storage.data, &config.plugins.folder);
     for (key, folder) in [("storage.data", data), ("plugins.folder", plugins)] {
-        found.require(key, !folder.as_os_str().is_empty(), || "is empty, expected a folder".to_owned());
-        // One that is missing is made.
+        found.require(key, !folder.as_os_str().is_empty(), || "is empty, expected a directory".to_owned());
+        // A missing directory is created at startup.
         found.require(key, !folder.exists() || folder.is_dir(), || {
-            format!("is {}, which is a file; expected a folder", folder.display())
+            format!("is {}, which is a file; expected a directory", folder.display())
         });
     }
     let token_file = &config.listen.token_file;
     found.require("listen.token-file", !token_file.is_dir(), || {
-        format!("is {}, which is a folder; expected a file", token_file.display())
+        format!("is {}, which is a directory; expected a file", token_file.display())
     });
     for own in ["store", "extensions"] {
         found.require("plugins.folder", !plugins.starts_with(data.join(own)), || {
             let own = data.join(own);
             format!(
-                "is {}, which lies in {}, where weir keeps files of its own",
+                "is {}, which is inside {}, a directory reserved for weir's own files",
                 plugins.display(),
                 own.display()
             )
@@ -402,10 +407,10 @@ fn offload(offload: &Offload, found: &mut Findings) {
         format!("is {:?}, expected http://host:port or https://host:port", offload.endpoint)
     });
     found.require("offload.region", offload.region.bytes().all(|b| b.is_ascii_graphic()), || {
-        format!("is {:?}, expected a region, as in \"eu-west-1\"", offload.region)
+        format!("is {:?}, expected a region such as \"eu-west-1\"", offload.region)
     });
     found.require("offload.credentials-file", !offload.credentials_file.is_dir(), || {
-        format!("is {}, which is a folder; expected a file", offload.credentials_file.display())
+        format!("is {}, which is a directory; expected a file", offload.credentials_file.display())
     });
     for (key, time) in [("threshold-time", offload.threshold_time), ("deletion-lag", offload.deletion_lag)] {
         found.span(&format!("offload.{key}"), time.unwrap_or_default(), Duration::ZERO);
@@ -415,7 +420,7 @@ fn offload(offload: &Offload, found: &mut Findings) {
     found.span("offload.sweep", offload.sweep, Duration::from_secs(1));
 }
 
-/// As Pulsar takes names: `[-=:.\w]+`.
+/// Returns whether `text` matches Pulsar's name pattern, `[-=:.\w]+`.
 fn is_name(text: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '=' | ':' | '.' | '_');
     !text.is_empty() && text.chars().all(good)
@@ -423,7 +428,7 @@ fn is_name(text: &str) -> bool {
 
 fn limits(limits: &Limits, found: &mut Findings) {
     let at_least = |bytes: u64| ByteSize(bytes)..=ByteSize(1 << 40);
-    // Pulsar's frames carry their length in 31 bits, the frame's own head included.
+    // A Pulsar frame's length, including its header, must fit in 31 bits.
     found.size("limits.max-message-size", limits.max_message_size, ByteSize(1024)..=ByteSize(1 << 30));
     found.count("limits.connections", limits.connections, 1..=10_000_000);
     found.count("limits.handles-per-connection", limits.handles_per_connection, 1..=10_000_000);
@@ -434,13 +439,13 @@ fn limits(limits: &Limits, found: &mut Findings) {
     found.size("limits.pending-output", limits.pending_output, at_least(1024));
     found.size("limits.pending-deliveries", limits.pending_deliveries, at_least(1024));
     found.size("limits.all-deliveries", limits.all_deliveries, at_least(1024));
-    // What no consumer can take is put down when half of it is taken, and a quarter is kept for newcomers: a
-    // read of the largest message has to fit into the last one.
+    // Undeliverable entries are evicted once half of the budget is in use, and a quarter is reserved for
+    // connections that hold none. A read of the largest message must fit in the remaining quarter.
     let (all, message) = (limits.all_deliveries, limits.max_message_size);
     found.require("limits.all-deliveries", all.0 / 4 >= message.0, || {
         format!("is {all}, expected at least four times limits.max-message-size, which is {message}")
     });
-    // A body is read whole, into memory.
+    // A body is read into memory in full.
     found.size("limits.admin-body", limits.admin_body, ByteSize(1024)..=ByteSize(1 << 30));
     found.count("limits.admin-connections", limits.admin_connections, 1..=10_000_000);
     found.span("limits.admin-idle", limits.admin_idle, Duration::from_millis(1));
@@ -448,10 +453,10 @@ fn limits(limits: &Limits, found: &mut Findings) {
     found.span("limits.drain-timeout", limits.drain_timeout, Duration::ZERO);
 }
 
-/// Each binding by itself, then beside those before it.
+/// Validates each binding on its own, then against the preceding ones.
 fn bindings(config: &Config, found: &mut Findings) {
-    // The table that `serve` fills in the same way says what it takes. Which classes the drop folder brings is
-    // not known yet: those built in are.
+    // Validate with the same table that `serve` uses. Only built-in classes are known here, because the
+    // plugin directory has not been read yet.
     let table = Bindings::new(Extensions::with_builtins(crate::serve::builtins()));
     let mut before = Vec::new();
     for (i, entry) in config.bindings.iter().enumerate() {
@@ -470,13 +475,13 @@ fn bindings(config: &Config, found: &mut Findings) {
         if let Some(first) = before.iter().position(|(_, known)| *known == names) {
             let (first, _) = &before[first];
             let reason =
-                format!("has the {} and the subscription of bindings[{first}]; one has to go", kind(entry));
+                format!("has the same {} and subscription as bindings[{first}]; remove one of them", kind(entry));
             found.add(&key, reason);
             continue;
         }
         before.push((i, names));
         if let Err(error) = table.put(binding, []) {
-            found.add(&key, format!("is refused: {error}"));
+            found.add(&key, format!("is invalid: {error}"));
         }
     }
 }
@@ -533,11 +538,11 @@ impl Findings {
         self.within(key, &found, &(least..=LONGEST), |span| humantime::format_duration(*span).to_string());
     }
 
-    /// A configuration for an extension. Its schema is known once the extension is.
+    /// Checks the size of an extension configuration. Its schema is checked once the extension is loaded.
     fn config(&mut self, key: &str, config: Option<&serde_json::Value>) {
         let size = config.map_or(0, |config| config.to_string().len());
         self.require(key, size <= MAX_CONFIG_BYTES, || {
-            format!("has {size} bytes as JSON, expected at most {MAX_CONFIG_BYTES}")
+            format!("is {size} bytes as JSON, expected at most {MAX_CONFIG_BYTES}")
         });
     }
 }

@@ -1,4 +1,4 @@
-//! A configuration as TOML: which of its values cannot be read, each by itself, and on which lines they stand.
+//! TOML document handling. It finds each value that does not parse, and the line on which each key appears.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,21 @@ use toml::{Table, Value};
 use super::Config;
 use super::load::defaults;
 
-/// The lines of a file, by key.
+/// Line numbers of a file, by dotted key.
 #[derive(Debug, Default)]
 pub(super) struct Lines(BTreeMap<String, usize>);
 
-/// The values of a text, and the lines that they stand on.
+/// Parses TOML text into its values and their line numbers.
 ///
 /// # Errors
-/// When it is no TOML: all that the parser can tell, with the line of each.
+/// Returns every syntax error that the parser finds, with its line.
 pub(super) fn toml_of(text: &str) -> Result<(Table, Lines), Vec<(usize, String)>> {
     let line_at =
         |at: usize| 1 + text.as_bytes()[..at.min(text.len())].iter().filter(|b| **b == b'\n').count();
     let told = |error: &Error| {
         let span = error.span().unwrap_or_default();
         let mut reason = one_line(error.message());
-        // A no-break space or a typographic quote looks right in an editor.
+        // A no-break space or a typographic quote looks correct in an editor.
         if let Some(c) = text.get(span.start..).and_then(|rest| rest.chars().next()).filter(|c| !c.is_ascii())
         {
             reason.push_str(&format!(" (found U+{:04X}, which is not ASCII)", u32::from(c)));
@@ -35,7 +35,7 @@ pub(super) fn toml_of(text: &str) -> Result<(Table, Lines), Vec<(usize, String)>
         found.dedup();
         return Err(found);
     }
-    // Numbers beyond 64 bits are found only here.
+    // Only this second parse detects integers that exceed 64 bits.
     let values = text.parse().map_err(|error| vec![told(&error)])?;
     let mut lines = Lines::default();
     lines.add_table(table.get_ref(), &mut Vec::new(), &line_at);
@@ -43,7 +43,7 @@ pub(super) fn toml_of(text: &str) -> Result<(Table, Lines), Vec<(usize, String)>
 }
 
 impl Lines {
-    /// Where a key stands; if it does not, where the nearest one above it does.
+    /// Returns the line of a key or, if the key is absent, of its nearest ancestor.
     pub(super) fn line(&self, key: &str) -> Option<usize> {
         let ends = key.match_indices(['.', '[']).map(|(at, _)| at).chain([key.len()]);
         ends.rev().find_map(|end| self.0.get(&key[..end]).copied())
@@ -74,7 +74,7 @@ impl Lines {
     }
 }
 
-/// A path in one text, as messages show it: `extensions."demo.A".deadline`, `bindings[2].topic`.
+/// Formats a path as the dotted key that messages show: `extensions."demo.A".deadline`, `bindings[2].topic`.
 pub(super) fn dotted(path: &[String]) -> String {
     let mut text = String::new();
     for (i, part) in path.iter().enumerate() {
@@ -93,9 +93,9 @@ pub(super) fn dotted(path: &[String]) -> String {
     text
 }
 
-/// Reads a configuration.
+/// Deserializes a configuration.
 pub(super) fn parse(table: &Table) -> Result<Config, Error> {
-    // In an extension's configuration, which is JSON, they would become null.
+    // In an extension's configuration, which is JSON, these values would become null.
     if table.values().any(has_non_finite) {
         return Err(serde::de::Error::custom("nan and inf are not supported; expected a finite number"));
     }
@@ -111,9 +111,9 @@ fn has_non_finite(value: &Value) -> bool {
     }
 }
 
-/// Takes out of `table` each value that cannot be read; gives their keys, and why, in their order.
+/// Removes each value that does not parse from `table`, and returns the keys and reasons in order.
 ///
-/// A list of bindings goes as a whole: their numbers are their names.
+/// The list of bindings is removed as a whole, because bindings are identified by their index.
 pub(super) fn take_unreadable(table: &mut Table) -> Vec<(String, String)> {
     let sections = defaults();
     let mut found: Vec<(String, String)> = Vec::new();
@@ -141,7 +141,7 @@ pub(super) fn take_unreadable(table: &mut Table) -> Vec<(String, String)> {
                 Ok(_) => insert(&mut good, &path, value),
                 Err(error) => {
                     let reason = why(&path, error.message());
-                    // What is wrong with a class name is so at each key of its extension.
+                    // An invalid class name fails every key of its extension. Report it once.
                     if found.last().is_none_or(|(_, last)| *last != reason || path.len() < 3) {
                         found.push((dotted(&path), reason));
                     }
@@ -153,7 +153,7 @@ pub(super) fn take_unreadable(table: &mut Table) -> Vec<(String, String)> {
     found
 }
 
-/// Each key of a binding by itself, then all together: that one is missing is told then.
+/// Checks each key of a binding separately, then the whole binding, which detects missing keys.
 fn look_at_binding(i: usize, binding: &Value, found: &mut Vec<(String, String)>) {
     let number = format!("[{i}]");
     let path = ["bindings".to_owned(), number];
@@ -165,7 +165,7 @@ fn look_at_binding(i: usize, binding: &Value, found: &mut Vec<(String, String)>)
     let before = found.len();
     for (key, value) in binding.as_table().into_iter().flatten() {
         let mut one = Table::new();
-        // Without it nothing is a binding.
+        // `filters` is required for any binding to parse.
         one.insert("filters".to_owned(), Value::Array(Vec::new()));
         one.insert(key.clone(), value.clone());
         if let Err(error) = read(Value::Table(one)) {
@@ -180,7 +180,8 @@ fn look_at_binding(i: usize, binding: &Value, found: &mut Vec<(String, String)>)
     }
 }
 
-/// The values that can be read alone, with their paths: those `depth` keys down, and what is none above.
+/// Splits a value into parts that can be parsed independently, with their paths: the values at `depth`, and
+/// any non-table or empty values above it.
 fn split(path: &mut Vec<String>, value: Value, depth: usize, alone: &mut Vec<(Vec<String>, Value)>) {
     match value {
         Value::Table(table) if path.len() < depth && !table.is_empty() => {
@@ -206,36 +207,36 @@ fn insert(table: &mut Table, path: &[String], value: Value) {
     }
 }
 
-/// What the parser says of a value, for a sentence that begins with its key.
+/// Rewrites a deserialization error so that it can follow the key in a sentence.
 pub(super) fn why(path: &[String], message: &str) -> String {
     let message = one_line(message);
     let Some(rest) = message.strip_prefix("unknown field ") else {
-        // A word of Rust's.
+        // Hide Rust type names from the operator.
         return match message.split_once(", expected struct ") {
-            Some((found, _)) => format!("cannot be used: {found}, expected keys with values"),
-            None => format!("cannot be used: {message}"),
+            Some((found, _)) => format!("is invalid: {found}, expected a table"),
+            None => format!("is invalid: {message}"),
         };
     };
     let names: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
-    let Some((unknown, known)) = names.split_first() else { return format!("is no key: {message}") };
+    let Some((unknown, known)) = names.split_first() else { return format!("is not a known key: {message}") };
     let instead = match nearest(unknown, known) {
         Some(best) => format!("did you mean `{best}`?"),
         None => format!("expected one of {}", known.join(", ")),
     };
     match path.last() {
-        Some(last) if last == unknown => format!("is no key; {instead}"),
+        Some(last) if last == unknown => format!("is not a known key; {instead}"),
         _ if path.first().is_some_and(|first| first == unknown) => {
-            format!("is no key: there is no section `{unknown}`; {instead}")
+            format!("is not a known key: there is no section `{unknown}`; {instead}")
         }
-        _ => format!("has no key `{unknown}`; {instead}"),
+        _ => format!("has an unknown key `{unknown}`; {instead}"),
     }
 }
 
-/// The name that was most likely meant.
+/// Returns the known name that is closest to a misspelled one.
 pub(crate) fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
     let distance = |name: &str| strsim::damerau_levenshtein(unknown, name);
     let best = known.iter().copied().min_by_key(|name| distance(name));
-    // Further away than half its length, a name is a guess and no help.
+    // A suggestion that differs in more than half its length is unhelpful.
     best.filter(|best| distance(best) <= best.len().div_ceil(2))
 }
 

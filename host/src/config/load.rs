@@ -1,4 +1,5 @@
-//! Reads the configuration from where it may stand, and says all that is wrong with it.
+//! Configuration loading. It merges the file, the environment and the command line, and reports all errors
+//! together.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -12,72 +13,72 @@ use super::check::problems;
 use super::document::{Lines, dotted, parse, take_unreadable, toml_of, why};
 use super::variables::{self, Variable};
 
-/// Where values may come from; a later one of these wins.
+/// Configuration sources, in increasing order of precedence.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sources {
-    /// The file, if one was named.
+    /// The configuration file, if any.
     pub(crate) file: Option<PathBuf>,
-    /// The environment: all variables, of which those for weir are taken.
+    /// All environment variables. Only weir's own are used.
     pub(crate) environment: Vec<(String, OsString)>,
     /// `key=value`, as given to `--set`.
     pub(crate) settings: Vec<String>,
 }
 
-/// Why there is no configuration.
+/// An error that prevents loading the configuration.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
-    /// The file cannot be read.
-    #[error("configuration file {file} cannot be read: {source}")]
+    /// The file is unreadable.
+    #[error("cannot read configuration file {file}: {source}")]
     Unreadable {
-        /// Which file.
+        /// Path of the file.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// All that is wrong, a line each.
+    /// Validation errors, displayed one per line.
     #[error("{}", in_lines(.0))]
     Wrong(Vec<Wrong>),
 }
 
-/// One thing that is wrong: where, what, and what would be right.
+/// One configuration error, with its location and the expected value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Wrong {
-    /// The file, the variable or the option that it stands in.
+    /// The file, variable or option that contains the error.
     pub(crate) place: String,
-    /// Its line, in a file.
+    /// Line number, if the origin is a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) line: Option<usize>,
-    /// The key, dotted; empty where the place itself is wrong.
+    /// Dotted key. Empty if the error concerns the origin itself.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) key: String,
-    /// What it holds and what was expected; follows the key in a sentence.
+    /// The actual and the expected value, phrased to follow the key in a sentence.
     pub(crate) reason: String,
 }
 
-/// A configuration as far as it could be read: what is wrong has its default.
+/// A loaded configuration together with its errors. Keys that failed to parse have their defaults.
 pub(crate) struct Read {
-    /// All that is right of it.
+    /// The values that parsed.
     pub(crate) config: Config,
-    /// The rest.
+    /// All errors found.
     pub(crate) wrong: Vec<Wrong>,
-    /// Where each key was set.
+    /// The origin of each key.
     pub(crate) places: Places,
 }
 
-/// Where keys were set.
+/// Records where each key was set.
 #[derive(Default)]
 pub(crate) struct Places {
-    /// The file, and its lines.
+    /// The file's name and the line numbers of its keys.
     file: Option<(String, Lines)>,
-    /// Keys set elsewhere, the later one below.
+    /// Keys set outside the file, with their origin. Later entries take precedence.
     set_in: Vec<(String, String)>,
 }
 
 impl Read {
-    /// The whole, with where each key was set.
+    /// Returns the configuration and the origin of each key.
     ///
     /// # Errors
-    /// When anything is wrong with it.
+    /// Fails if the configuration has any error.
     pub(crate) fn right(self) -> Result<(Config, Places), ConfigError> {
         if self.wrong.is_empty() {
             Ok((self.config, self.places))
@@ -87,10 +88,10 @@ impl Read {
     }
 }
 
-/// Merges the sources and checks the whole; gives what is right beside what is wrong.
+/// Merges and validates the sources, and returns the configuration together with any errors.
 ///
 /// # Errors
-/// When the file cannot be read, or is no TOML: nothing is known of its keys then.
+/// Fails if the file is unreadable or not valid TOML, because none of its keys can be checked then.
 pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     let mut places = Places::default();
     let mut table = Table::new();
@@ -103,7 +104,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
                 place: place.clone(),
                 line: Some(line),
                 key: String::new(),
-                reason: format!("is no TOML: {reason}"),
+                reason: format!("is not valid TOML: {reason}"),
             };
             ConfigError::Wrong(errors.into_iter().map(wrong).collect())
         })?;
@@ -113,7 +114,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     let unreadable = take_unreadable(&mut table);
     let mut wrong: Vec<Wrong> =
         unreadable.iter().map(|(key, reason)| places.wrong(key.clone(), reason.clone())).collect();
-    wrong.sort_by_key(|wrong| wrong.line);
+    wrong.sort_by_key(|issue| issue.line);
     let mut unread: Vec<String> = unreadable.into_iter().map(|(key, _)| key).collect();
 
     let mut set_one = |place: String, path: Vec<String>, value: &str| {
@@ -124,7 +125,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
         match taken {
             Ok(()) => {
                 table = changed;
-                // Whatever the file says of it does not matter.
+                // The override replaces any invalid value in the file.
                 unread.retain(|unread| *unread != key);
                 places.set_in.push((key, place));
             }
@@ -141,7 +142,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     for (name, value) in &sources.environment {
         match (variables::of(name), value.to_str()) {
             (Variable::Key(path), Some(value)) => set_one(name.clone(), path, value),
-            (Variable::Key(_), None) => no_key(name.clone(), "is not text in UTF-8".to_owned()),
+            (Variable::Key(_), None) => no_key(name.clone(), "is not valid UTF-8".to_owned()),
             (Variable::Mistaken(reason), _) => no_key(name.clone(), reason),
             (Variable::Foreign, _) => {}
         }
@@ -150,7 +151,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
         let place = format!("--set {setting}");
         match setting.split_once('=').map(|(key, value)| (path_of_key(key.trim()), value.trim())) {
             None => {
-                no_key(place, "is no setting; expected key=value, as in listen.pulsar=0.0.0.0:6650".into());
+                no_key(place, "is malformed; expected key=value, such as listen.pulsar=0.0.0.0:6650".into());
             }
             Some((Err(reason), _)) => no_key(place, reason),
             Some((Ok(path), value)) => set_one(place, path, value),
@@ -159,8 +160,8 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     wrong.extend(mistaken);
 
     let config =
-        parse(&table).expect("each of its values was read alone, and they do not know of each other");
-    // What was left out has its default, with which the rest need not agree.
+        parse(&table).expect("each value parsed separately, and values are independent");
+    // A value that failed to parse has its default, so conflicts with it would be spurious.
     let of_unread = |key: &str| unread.iter().any(|unread| is_at_or_below(key, unread));
     let rest = problems(&config)
         .into_iter()
@@ -170,7 +171,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
 }
 
 impl Places {
-    /// What is wrong with a key, where it was set.
+    /// Creates an error for a key, attributed to the origin that set it.
     pub(crate) fn wrong(&self, key: String, reason: String) -> Wrong {
         let set = self.set_in.iter().rev().find(|(set, _)| is_at_or_below(&key, set));
         let (place, line) = match (set, &self.file) {
@@ -196,30 +197,30 @@ impl fmt::Display for Wrong {
     }
 }
 
-/// Whether a key, dotted, is this one or part of what it holds.
+/// Returns whether the dotted `key` is `ancestor` or is nested under it.
 pub(crate) fn is_at_or_below(key: &str, above: &str) -> bool {
     key.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
-/// The keys that a sentence names.
+/// Returns the dotted keys mentioned in a message.
 fn keys_in(sentence: &str) -> impl Iterator<Item = &str> {
     let of_key = |c: char| c.is_alphanumeric() || matches!(c, '.' | '-' | '_' | '[' | ']' | '"');
     let words = sentence.split(move |c: char| !of_key(c)).map(|word| word.trim_end_matches('.'));
-    // A section's name alone is a word like any other.
+    // A section name alone is treated as an ordinary word.
     words.filter(|word| word.contains(['.', '[']))
 }
 
 fn in_lines(wrong: &[Wrong]) -> String {
     wrong
         .iter()
-        .map(|wrong| weir_text::escape(&wrong.to_string()).into_owned())
+        .map(|issue| weir_text::escape(&issue.to_string()).into_owned())
         .collect::<Vec<_>>()
         .join("\n")
 }
 
-/// The parts of a dotted key, quoted parts included: `extensions."demo.A".deadline`.
+/// Splits a dotted key into its parts, which may be quoted: `extensions."demo.A".deadline`.
 fn path_of_key(key: &str) -> Result<Vec<String>, String> {
-    let bad = || format!("has {key:?}, which is no key; expected section.key, as in listen.pulsar");
+    let bad = || format!("has the invalid key {key:?}; expected section.key, such as listen.pulsar");
     if key.contains(['\n', '#']) {
         return Err(bad());
     }
@@ -234,8 +235,8 @@ fn path_of_key(key: &str) -> Result<Vec<String>, String> {
     Ok(path)
 }
 
-/// Writes a value at a path. What the default has as text is taken as it stands; everything else is
-/// read as TOML, or taken as text when it is none.
+/// Sets the value at a path. If the key's default is a string, the text is used verbatim. Otherwise it is
+/// parsed as TOML, falling back to a string.
 fn set(table: &mut Table, path: &[String], text: &str) -> Result<(), String> {
     let default = path.iter().try_fold(&Value::Table(defaults()), |value, part| value.get(part)).cloned();
     let written =
@@ -251,12 +252,12 @@ fn set(table: &mut Table, path: &[String], text: &str) -> Result<(), String> {
             .entry(part.clone())
             .or_insert_with(|| Value::Table(Table::new()))
             .as_table_mut()
-            .ok_or_else(|| format!("cannot be set: {part} is a value, it has no keys below it"))?;
+            .ok_or_else(|| format!("cannot be set: {part} is a value, not a table"))?;
     }
     level.insert(last.clone(), value);
     Ok(())
 }
 
 pub(super) fn defaults() -> Table {
-    Table::try_from(Config::default()).expect("the default configuration is TOML: a test prints it")
+    Table::try_from(Config::default()).expect("the default configuration serializes to TOML")
 }

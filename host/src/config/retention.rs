@@ -1,4 +1,4 @@
-//! How much is kept, or how long: a size or a time, or `"unlimited"`.
+//! Serde helpers for a size or duration limit that can be `"unlimited"`.
 
 use std::fmt::Display;
 
@@ -6,7 +6,7 @@ use serde::Deserializer;
 
 const UNLIMITED: &str = "unlimited";
 
-/// Reads `"unlimited"` as `None`, and anything else with `parse`.
+/// Deserializes `"unlimited"` as `None`, and anything else with `parse`.
 fn limit<'de, D: Deserializer<'de>, T, E: Display>(
     deserializer: D,
     parse: fn(&str) -> Result<T, E>,
@@ -16,7 +16,7 @@ fn limit<'de, D: Deserializer<'de>, T, E: Display>(
     limit.map_err(|error| serde::de::Error::custom(format!("{error}, or \"{UNLIMITED}\"")))
 }
 
-/// `#[serde(with = "size")]`: `"10GiB"` or `"unlimited"`, which is `None`.
+/// For `#[serde(with = "size")]`: a size such as `"10GiB"`, or `"unlimited"` for `None`.
 pub(crate) mod size {
     use serde::{Deserializer, Serializer};
 
@@ -41,7 +41,7 @@ pub(crate) mod size {
     }
 }
 
-/// `#[serde(with = "time")]`: `"7days"` or `"unlimited"`, which is `None`.
+/// For `#[serde(with = "time")]`: a duration such as `"7days"`, or `"unlimited"` for `None`.
 pub(crate) mod time {
     use std::time::Duration;
 

@@ -1,20 +1,21 @@
-//! What `[rocketmq]` has of its own kinds of values.
+//! Value types of the `[rocketmq]` section.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// `rocketmq.upload`: `true`, `false` or `"loopback"`.
+/// The `rocketmq.upload` policy: `true`, `false` or `"loopback"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Upload {
     Always,
     Never,
-    /// As long as nobody from elsewhere can connect: a registration carries no token.
+    /// Allowed only if remote clients cannot connect, because a RocketMQ registration carries no token.
     Loopback,
 }
 
 impl Upload {
-    /// Whether consumers may send filters of their own, where they are served on loopback alone or are not.
+    /// Returns whether consumers may upload filters. `on_loopback` is whether RocketMQ is served only on
+    /// loopback.
     pub(crate) fn is_allowed(self, on_loopback: bool) -> bool {
         match self {
             Self::Always => true,
@@ -40,7 +41,7 @@ impl<'de> Deserialize<'de> for Upload {
         #[serde(untagged, expecting = "true, false or \"loopback\"")]
         enum Written {
             Flag(bool),
-            // On the command line everything is text.
+            // Values from the command line are always strings.
             Text(String),
         }
         match Written::deserialize(deserializer)? {
@@ -56,12 +57,12 @@ impl<'de> Deserialize<'de> for Upload {
     }
 }
 
-/// `rocketmq.delay-levels`: durations with blanks between them, as RocketMQ writes `messageDelayLevel`.
+/// The `rocketmq.delay-levels` value: space-separated durations, as in RocketMQ's `messageDelayLevel`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DelayLevels(pub(crate) Vec<Duration>);
 
 impl Default for DelayLevels {
-    /// RocketMQ's.
+    /// Returns RocketMQ's default levels.
     fn default() -> Self {
         let minutes = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 30, 60, 120].map(|minutes| minutes * 60);
         Self([1, 5, 10, 30].into_iter().chain(minutes).map(Duration::from_secs).collect())
@@ -85,7 +86,8 @@ impl<'de> Deserialize<'de> for DelayLevels {
         let levels = text.split_whitespace().map(weir_units::duration::parse).collect::<Result<_, _>>();
         levels.map(Self).map_err(|error| {
             serde::de::Error::custom(format!(
-                "{text:?} are no durations ({error}); expected some with blanks between them, as in \"1s 5s 1m\""
+                "{text:?} is not a list of durations ({error}); expected space-separated values such \
+                     as \"1s 5s 1m\""
             ))
         })
     }

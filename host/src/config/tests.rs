@@ -24,28 +24,28 @@ fn refused(text: &str, settings: &[&str], parts: &[&str]) {
 }
 
 #[test]
-fn the_file_shows_every_key_with_its_default() {
+fn sample_file_lists_every_key_with_its_default() {
     assert_eq!(toml::from_str::<Config>(FILE).unwrap(), Config::default());
 
     let shown: toml::Table = FILE.parse().unwrap();
     let defaults = toml::Table::try_from(Config::default()).unwrap();
     for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
         for key in keys.keys() {
-            assert!(shown.get(section).and_then(|s| s.get(key)).is_some(), "{section}.{key} is not shown");
+            assert!(shown.get(section).and_then(|s| s.get(key)).is_some(), "{section}.{key} is missing from the sample file");
         }
     }
 }
 
 #[test]
-fn each_key_of_the_file_has_a_sentence_above_it() {
+fn every_key_in_sample_file_has_a_comment() {
     let lines: Vec<&str> = FILE.lines().collect();
     for pair in lines.windows(2).filter(|pair| pair[1].contains(" = ") && !pair[1].starts_with('#')) {
-        assert!(pair[0].starts_with("# "), "{:?} has no sentence", pair[1]);
+        assert!(pair[0].starts_with("# "), "{:?} has no comment", pair[1]);
     }
 }
 
 #[test]
-fn the_examples_of_the_file_are_accepted_as_they_stand() {
+fn examples_in_sample_file_are_valid() {
     let start = FILE.find("# [extensions.").unwrap();
     let example: String = FILE[start..]
         .lines()
@@ -58,7 +58,7 @@ fn the_examples_of_the_file_are_accepted_as_they_stand() {
 }
 
 #[test]
-fn the_command_line_beats_the_environment_beats_the_file() {
+fn command_line_overrides_environment_which_overrides_file() {
     let text = "[listen]\npulsar = '1.1.1.1:1'\nadmin = '1.1.1.1:1'\nadvertised = 'a'";
     let environment = [("WEIR_LISTEN_ADMIN", "2.2.2.2:2"), ("WEIR_LISTEN_PULSAR", "2.2.2.2:2")];
     let config = with_text(text, &environment, &["listen.pulsar=3.3.3.3:3"]).unwrap();
@@ -68,7 +68,7 @@ fn the_command_line_beats_the_environment_beats_the_file() {
 }
 
 #[test]
-fn settings_are_read_by_the_type_of_their_key() {
+fn settings_are_parsed_by_key_type() {
     let settings = [
         "listen.token=12345",
         "limits.connections=7",
@@ -91,24 +91,24 @@ fn settings_are_read_by_the_type_of_their_key() {
 }
 
 #[test]
-fn variables_of_the_command_line_and_of_others_are_left_alone() {
+fn cli_and_unrelated_variables_are_ignored() {
     let environment =
         [("WEIR_URL", "x"), ("WEIR_SERVICE_URL", "x"), ("HOME", "x"), ("WEIR_OTHER_THING", "x")];
     assert_eq!(with_text("", &environment, &[]).unwrap(), Config::default());
 }
 
 #[test]
-fn an_unknown_key_names_its_place_and_the_nearest() {
+fn unknown_key_reports_its_origin_and_a_suggestion() {
     refused(
         "[listen]\npulzar = 'x'",
         &[],
-        &["host.toml, line 2: listen.pulzar is no key; did you mean `pulsar`?"],
+        &["host.toml, line 2: listen.pulzar is not a known key; did you mean `pulsar`?"],
     );
-    refused("[listn]\n", &[], &["line 1: listn is no key; did you mean `listen`?"]);
+    refused("[listn]\n", &[], &["line 1: listn is not a known key; did you mean `listen`?"]);
     refused("", &["limits.conections=5"], &["--set limits.conections=5: ", "did you mean `connections`?"]);
-    refused("", &["x.y=5"], &["--set x.y=5: x.y is no key: there is no section `x`; expected one of "]);
+    refused("", &["x.y=5"], &["--set x.y=5: x.y is not a known key: there is no section `x`; expected one of "]);
     let binding = "[[bindings]]\ntopic = 'a'\nfilters = ['a']\nsubscribtion = 's'";
-    refused(binding, &[], &["line 4: bindings[0].subscribtion is no key; did you mean `subscription`?"]);
+    refused(binding, &[], &["line 4: bindings[0].subscribtion is not a known key; did you mean `subscription`?"]);
     for (name, meant) in [
         ("WEIR_LIMITS_KEEPALIVE", "WEIR_LIMITS_KEEP_ALIVE"),
         ("WEIR_LISTN_PULSAR", "WEIR_LISTEN_PULSAR"),
@@ -116,33 +116,33 @@ fn an_unknown_key_names_its_place_and_the_nearest() {
         ("WEIR_SERVICE_ULR", "WEIR_SERVICE_URL"),
     ] {
         let error = with_text("", &[(name, "1s")], &[]).unwrap_err();
-        assert_eq!(error, format!("{name} is no variable of weir's; did you mean {meant}?"));
+        assert_eq!(error, format!("{name} is not a known variable; did you mean {meant}?"));
     }
 }
 
 #[test]
-fn a_wrong_value_says_what_was_expected() {
+fn invalid_value_reports_the_expected_format() {
     refused("[limits]\nkeep-alive = 'soon'", &[], &["line 2", "\"soon\" is not a duration", "\"50ms\""]);
     refused("[limits]\nmax-message-size = '5 stone'", &[], &["\"5 stone\" is not a size", "\"64MiB\""]);
     refused("", &["listen.pulsar=6650"], &["listen.pulsar is \"6650\"", "expected host:port"]);
     refused("", &["listen.advertised=pulsar://x"], &["without a scheme"]);
     refused("", &["nonsense"], &["expected key=value"]);
-    refused("[[bindings]]\nfilters = ['a']", &[], &["bindings[0] has neither topic, pattern nor group"]);
-    refused("[[bindings]]\ntopic = 'a'\nfilters = []", &[], &["bindings[0] names no filter"]);
+    refused("[[bindings]]\nfilters = ['a']", &[], &["bindings[0] has no topic, pattern or group"]);
+    refused("[[bindings]]\ntopic = 'a'\nfilters = []", &[], &["bindings[0] has no filters"]);
     refused("[[bindings]]\ntopic = 'x://'\nfilters = ['a']", &[], &["is not a valid topic name"]);
-    refused("[extensions.\"a b\"]\n", &[], &["holds ' '"]);
+    refused("[extensions.\"a b\"]\n", &[], &["contains ' '"]);
 }
 
-/// A value that each key refuses, and what is said then.
+/// An invalid setting for each key, with the expected error.
 const REFUSED: &[(&str, &str)] = &[
     ("listen.pulsar=6650", "listen.pulsar is \"6650\", expected host:port"),
     ("listen.admin=localhost:http", "listen.admin is \"localhost:http\", expected host:port"),
     ("listen.rocketmq-name-server=9876", "listen.rocketmq-name-server is \"9876\", expected host:port"),
-    ("listen.rocketmq-broker=127.0.0.1:2", "has the port 2, expected one above 2"),
-    ("listen.rocketmq-broker=127.0.0.1:9876", "which listen.rocketmq-name-server takes already"),
+    ("listen.rocketmq-broker=127.0.0.1:2", "has port 2, expected a port above 2"),
+    ("listen.rocketmq-broker=127.0.0.1:9876", "which conflicts with listen.rocketmq-name-server"),
     ("listen.advertised=weir.example:99999", "expected host or host:port without a scheme"),
-    ("listen.token=two words", "listen.token holds a space"),
-    ("storage.data=", "storage.data is empty, expected a folder"),
+    ("listen.token=two words", "listen.token contains a space"),
+    ("storage.data=", "storage.data is empty, expected a directory"),
     ("storage.max-entries-per-ledger=0", "expected at least 1"),
     ("storage.max-ledger-size=0", "storage.max-ledger-size is 0B, expected at least 1KiB"),
     ("storage.max-ledger-age=0s", "storage.max-ledger-age is 0s, expected at least 1ms"),
@@ -157,13 +157,13 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "storage.retention-time=1h",
-        "storage.retention-time keeps nothing as long as storage.retention-size is 0",
+        "storage.retention-time has no effect while storage.retention-size is 0",
     ),
-    ("storage.retention-size=unlimited", "keeps nothing as long as storage.retention-time is 0"),
+    ("storage.retention-size=unlimited", "has no effect while storage.retention-time is 0"),
     ("storage.retention-check=0s", "storage.retention-check is 0s, expected at least 10ms"),
-    ("offload.to=ftp://host/folder", "ftp:// is not known; expected s3://, gs://, azure://, or a folder"),
-    ("offload.to=s3://id:secret@bucket", "credentials have no place there"),
-    ("offload.to=s3:/bucket", "expected scheme://bucket/folder"),
+    ("offload.to=ftp://host/folder", "unknown scheme ftp://; expected s3://, gs://, azure:// or a directory"),
+    ("offload.to=s3://id:secret@bucket", "credentials are not allowed in the address"),
+    ("offload.to=s3:/bucket", "expected scheme://bucket/prefix"),
     ("offload.endpoint=localhost:7070", "expected http://host:port or https://host:port"),
     ("offload.region=eu west", "offload.region is \"eu west\", expected a region"),
     ("offload.threshold-size=-1", "\"-1\" is not a size; expected a number and a unit"),
@@ -172,7 +172,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("offload.read-first=tape", "expected `disk` or `objects`"),
     ("offload.concurrent-topics=0", "offload.concurrent-topics is 0, expected at least 1"),
     ("offload.cache=1KiB", "offload.cache is 1KiB, expected at least 1MiB"),
-    ("offload.compression=gzip", "\"gzip\" is no compression; expected \"none\", \"lz4\""),
+    ("offload.compression=gzip", "unknown compression \"gzip\"; expected \"none\", \"lz4\""),
     ("offload.sweep=0s", "offload.sweep is 0s, expected at least 1s"),
     ("broker.cluster=a/b", "broker.cluster is \"a/b\", expected letters, digits and"),
     ("broker.max-partitions=0", "expected at least 1"),
@@ -185,8 +185,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("broker.message-ttl=0s", "expected at least 1s"),
     ("broker.max-quarantined=0", "broker.max-quarantined is 0, expected at least 1"),
     ("listen.rocketmq-filter-server=10921", "listen.rocketmq-filter-server is \"10921\", expected host:port"),
-    ("rocketmq.upload=maybe", "rocketmq.upload cannot be used: \"maybe\" is not true, false or \"loopback\""),
-    ("rocketmq.delay-levels=1s 5", "are no durations"),
+    ("rocketmq.upload=maybe", "rocketmq.upload is invalid: \"maybe\" is not true, false or \"loopback\""),
+    ("rocketmq.delay-levels=1s 5", "is not a list of durations"),
     ("rocketmq.delay-levels=0s", "rocketmq.delay-levels is 0s, expected at least 1ms"),
     ("rocketmq.retention-time=3", "\"3\" is not a duration"),
     ("rocketmq.retention-size=some", "\"some\" is not a size"),
@@ -194,15 +194,15 @@ const REFUSED: &[(&str, &str)] = &[
     ("rocketmq.default-queues=0", "rocketmq.default-queues is 0, expected at least 1"),
     ("rocketmq.default-queues=2000", "expected at most rocketmq.max-queues, which is 1024"),
     ("rocketmq.max-queues=0", "rocketmq.max-queues is 0, expected at least 1"),
-    ("gateway.registrations=nowhere", "gateway.registrations is nowhere, expected a folder that is there"),
+    ("gateway.registrations=nowhere", "gateway.registrations is nowhere, expected an existing directory"),
     (
         "gateway.rocketmq-name-servers=['nowhere']",
-        "holds \"nowhere\", expected host:port, as in \"10.0.0.7:9876\"",
+        "contains \"nowhere\", expected host:port, such as \"10.0.0.7:9876\"",
     ),
-    ("plugins.folder=", "plugins.folder is empty, expected a folder"),
-    ("plugins.folder=data/extensions/artifacts", "which lies in data/extensions, where weir keeps files"),
+    ("plugins.folder=", "plugins.folder is empty, expected a directory"),
+    ("plugins.folder=data/extensions/artifacts", "which is inside data/extensions, a directory reserved for weir"),
     ("plugins.poll=0s", "plugins.poll is 0s, expected at least 10ms"),
-    ("plugins.native-sha256=['abc']", "holds \"abc\", expected 64 hex digits"),
+    ("plugins.native-sha256=['abc']", "contains \"abc\", expected 64 hex digits"),
     ("plugins.max-native-libraries=1000000", "expected at most 100000"),
     ("plugins.max-artifact-size=1TiB", "is 1TiB, expected at most 1GiB"),
     ("plugins.max-artifact-size=100G", "plugins.max-artifact-size is 100GiB, expected at most 1GiB"),
@@ -215,9 +215,9 @@ const REFUSED: &[(&str, &str)] = &[
     ("plugins.trial-broken=-1%", "\"-1%\" is not a share"),
     ("plugins.trial-broken=1.00001%", "\"1.00001%\" is not a share"),
     ("plugins.shadow-share=10", "\"10\" is not a share"),
-    ("plugins.replay-share=0%", "plugins.replay-share is 0%, expected more: a replay would wait for ever"),
+    ("plugins.replay-share=0%", "plugins.replay-share is 0%, expected a positive share"),
     ("plugins.replay-longest=10ms", "plugins.replay-longest is 10ms, expected at least 1s"),
-    ("listing.class=no class", "holds ' '"),
+    ("listing.class=no class", "contains ' '"),
     ("listing.pattern-max-length=1000000000", "expected at most 100000"),
     ("listing.pattern-timeout=0s", "listing.pattern-timeout is 0s, expected at least 1ms"),
     ("listing.memory=1KiB", "listing.memory is 1KiB, expected at least 1MiB"),
@@ -228,12 +228,12 @@ const REFUSED: &[(&str, &str)] = &[
     ("listing.rules=[{ properties = {} }]", "listing.rules[0] has no properties"),
     (
         "listing.rules=[{ client-version = 'Pulsar-CPP*', properties = { a = '1' } }]",
-        "listing.rules[0] has the client-version \"Pulsar-CPP*\"; expected what versions begin with",
+        "listing.rules[0] has the client-version \"Pulsar-CPP*\"; expected a version prefix",
     ),
-    ("listing.rules=[{ properties = { '' = 'a' } }]", "listing.rules[0] has a property without a name"),
+    ("listing.rules=[{ properties = { '' = 'a' } }]", "listing.rules[0] has a property with an empty name"),
     (
         "listing.rules=[{ properties = { a = '1' } }, { namespace = 'public/default', properties = { a = '2' } }]",
-        "listing.rules[1] is never taken: listing.rules[0] is, for all that it fits",
+        "listing.rules[1] is unreachable: listing.rules[0] matches every client",
     ),
     ("listing.concurrent-calls=0", "expected a nonzero"),
     ("listing.concurrent-calls=100000", "expected at most 1024"),
@@ -258,9 +258,9 @@ const REFUSED: &[(&str, &str)] = &[
     ("limits.admin-idle=0s", "expected at least 1ms"),
     ("limits.judging-threads=1000000", "expected at most 1024"),
     ("limits.drain-timeout=1000years", "expected at most 1year"),
-    ("log.filter=inof", "log.filter is \"inof\", of which \"inof\" has no level; expected a level"),
-    ("log.filter=info,fjall=loud", "of which \"fjall=loud\" has no level"),
-    ("log.filter=", "has no level"),
+    ("log.filter=inof", "log.filter is \"inof\", in which \"inof\" has no valid level; expected a comma-separated list"),
+    ("log.filter=info,fjall=loud", "in which \"fjall=loud\" has no valid level"),
+    ("log.filter=", "has no valid level"),
     ("log.filter=weir[{=debug", "log.filter is \"weir[{=debug\""),
     ("log.format=xml", "expected `text` or `json`"),
     ("extensions.\"demo.A\".deadline=\"0s\"", "extensions.\"demo.A\".deadline is 0s, expected at least"),
@@ -268,19 +268,19 @@ const REFUSED: &[(&str, &str)] = &[
     ("extensions.\"demo.A\".memory=\"8GiB\"", "expected at most 4GiB"),
 ];
 
-/// Keys of which any value of their type is right, and why.
+/// Keys that accept any value of their type, with the reason.
 const ANY_VALUE: &[(&str, &str)] = &[
-    ("storage.sync", "yes or no"),
-    ("listen.token-file", "a file that cannot be read refuses the start, and one that is missing is made"),
-    ("offload.credentials-file", "one that cannot be read refuses the start"),
-    ("broker.auto-create-topics", "yes or no"),
-    ("broker.deduplication", "yes or no"),
-    ("listing.evaluate-patterns", "yes or no"),
-    ("listing.watchers", "yes or no"),
+    ("storage.sync", "a boolean"),
+    ("listen.token-file", "checked at startup, when the file is read or created"),
+    ("offload.credentials-file", "checked at startup, when the file is read"),
+    ("broker.auto-create-topics", "a boolean"),
+    ("broker.deduplication", "a boolean"),
+    ("listing.evaluate-patterns", "a boolean"),
+    ("listing.watchers", "a boolean"),
 ];
 
 #[test]
-fn every_key_refuses_something_or_says_why_not() {
+fn every_key_is_validated_or_exempt() {
     for (setting, reason) in REFUSED {
         refused("", &[setting], &[reason, &format!("--set {setting}")]);
     }
@@ -292,13 +292,13 @@ fn every_key_refuses_something_or_says_why_not() {
         for key in keys.keys().map(|key| format!("{section}.{key}")) {
             let tried = REFUSED.iter().any(|(setting, _)| setting.split('=').next() == Some(&key));
             let any = ANY_VALUE.iter().any(|(name, _)| *name == key);
-            assert!(tried ^ any, "{key} has neither a check nor a reason why it has none");
+            assert!(tried ^ any, "{key} needs either an invalid example or an exemption");
         }
     }
 }
 
 #[test]
-fn every_duration_refuses_a_bare_capital_m() {
+fn every_duration_rejects_a_bare_capital_m() {
     let defaults = toml::Table::try_from(Config::default()).unwrap();
     let mut keys = vec!["extensions.\"demo.A\".deadline".to_owned()];
     for (section, table) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
@@ -313,7 +313,7 @@ fn every_duration_refuses_a_bare_capital_m() {
 }
 
 #[test]
-fn a_number_without_quotes_is_bytes_or_lacks_its_unit() {
+fn bare_number_is_bytes_for_sizes_and_invalid_for_durations() {
     let text = "[storage]\nretention-size = 4096\nretention-time = 'Unlimited'\nmin-ledger-age = 0";
     let storage = with_text(text, &[], &[]).unwrap().storage;
     assert_eq!((storage.retention_size, storage.retention_time), (Some(super::ByteSize(4096)), None));
@@ -322,7 +322,7 @@ fn a_number_without_quotes_is_bytes_or_lacks_its_unit() {
 }
 
 #[test]
-fn a_path_that_a_shell_would_expand_is_refused() {
+fn paths_that_need_shell_expansion_are_rejected() {
     for key in [
         "listen.token-file",
         "storage.data",
@@ -332,12 +332,12 @@ fn a_path_that_a_shell_would_expand_is_refused() {
         "plugins.folder",
     ] {
         for path in ["~", "~/weir", "~me/weir", "$HOME/weir", "${HOME}/weir", "%APPDATA%/weir"] {
-            refused("", &[&format!("{key}={path}")], &[key, "expands neither ~ nor variables"]);
+            refused("", &[&format!("{key}={path}")], &[key, "does not expand ~ or variables"]);
         }
     }
-    refused("", &["offload.to=file://~/objects"], &["expands neither ~ nor variables"]);
+    refused("", &["offload.to=file://~/objects"], &["does not expand ~ or variables"]);
     refused("", &["storage.data=s3://bucket/data"], &["expected a local path"]);
-    refused("[storage]\ndata = \"weir\\new\"", &[], &["holds a control character"]);
+    refused("[storage]\ndata = \"weir\\new\"", &[], &["contains a control character"]);
     assert_eq!(
         with_text("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(),
         Some("./~/weir")
@@ -345,7 +345,7 @@ fn a_path_that_a_shell_would_expand_is_refused() {
 }
 
 #[test]
-fn an_address_that_cannot_be_used_is_refused() {
+fn invalid_addresses_are_rejected() {
     for good in ["localhost:1", "weir_1.example:1", "0:1", "127.1:1", "[::1]:1", "::1:1", "fe80::1%eth0:1"] {
         with_text("", &[], &[&format!("listen.pulsar={good}")]).unwrap();
     }
@@ -373,7 +373,7 @@ fn an_address_that_cannot_be_used_is_refused() {
 }
 
 #[test]
-fn listeners_may_not_meet() {
+fn conflicting_listen_addresses_are_rejected() {
     let with = |pulsar: &str, admin: &str| {
         with_text("", &[], &[&format!("listen.pulsar={pulsar}"), &format!("listen.admin={admin}")]).map(drop)
     };
@@ -385,7 +385,7 @@ fn listeners_may_not_meet() {
         ("weir.example:7000", "weir.example:7000"),
     ] {
         let error = with(pulsar, admin).unwrap_err();
-        assert!(error.contains("which listen.pulsar takes already"), "{pulsar} and {admin}: {error}");
+        assert!(error.contains("which conflicts with listen.pulsar"), "{pulsar} and {admin}: {error}");
     }
     for (pulsar, admin) in [("127.0.0.1:0", "127.0.0.1:0"), ("127.0.0.1:7000", "127.0.0.2:7000")] {
         with(pulsar, admin).unwrap();
@@ -393,23 +393,24 @@ fn listeners_may_not_meet() {
 }
 
 #[test]
-fn rocketmq_is_served_at_two_addresses_or_not_at_all() {
+fn rocketmq_requires_both_addresses_or_neither() {
     let off = ["listen.rocketmq-name-server=", "listen.rocketmq-broker="];
     with_text("", &[], &off).unwrap();
-    refused("", &off[..1], &["listen.rocketmq-broker is set, and listen.rocketmq-name-server is not"]);
-    refused("", &off[1..], &["listen.rocketmq-broker is empty, and listen.rocketmq-name-server is not"]);
+    refused("", &off[..1], &["listen.rocketmq-broker is set, but listen.rocketmq-name-server is not"]);
+    refused("", &off[1..], &["listen.rocketmq-broker is empty, but listen.rocketmq-name-server is not"]);
 }
 
 #[test]
-fn a_gateway_needs_no_name_server_of_its_own() {
+fn gateway_requires_a_filter_server_but_no_name_server() {
     let gateway = "gateway.rocketmq-name-servers=['127.0.0.1:9999']";
     with_text("", &[], &[gateway, "listen.rocketmq-name-server="]).unwrap();
-    let reason = "listen.rocketmq-filter-server is empty, expected host:port, since gateway.rocketmq-name-servers is set";
+    let reason = "listen.rocketmq-filter-server is empty, expected host:port because \
+         gateway.rocketmq-name-servers is set";
     refused("", &[gateway, "listen.rocketmq-filter-server="], &[reason]);
 }
 
 #[test]
-fn addresses_to_advertise() {
+fn advertised_address_is_validated() {
     for good in ["weir.example", "weir.example:7650", "10.0.0.1", "::1", "[::1]", "[::1]:6650"] {
         with_text("", &[], &[&format!("listen.advertised={good}")]).unwrap();
     }
@@ -419,7 +420,7 @@ fn addresses_to_advertise() {
 }
 
 #[test]
-fn levels_of_the_log() {
+fn valid_log_filters_are_accepted() {
     for good in ["info", "off", "WARN", "info,fjall=warn", "weir[pulsar{peer=1}]=debug,warn"] {
         with_text("", &[], &[&format!("log.filter={good}")])
             .unwrap_or_else(|error| panic!("{good}: {error}"));
@@ -427,37 +428,37 @@ fn levels_of_the_log() {
 }
 
 #[test]
-fn bindings_that_cannot_be_used_are_refused() {
+fn invalid_bindings_are_rejected() {
     let one = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
     let pattern = one("pattern = 'public/default/('");
-    refused(&pattern, &[], &["bindings[0] is refused: pattern \"public/default/(\"", "unclosed group"]);
+    refused(&pattern, &[], &["bindings[0] is invalid: invalid pattern \"public/default/(\"", "unclosed group"]);
     let flights = one("topic = 'flights'\nsubscription = 's'");
     let full = one("topic = 'persistent://public/default/flights'\nsubscription = 's'");
     let twice = format!("{flights}{}{full}", one("topic = 'flights'"));
     refused(
         &twice,
         &[],
-        &["host.toml, line 8: bindings[2] has the topic and the subscription of bindings[0]"],
+        &["host.toml, line 8: bindings[2] has the same topic and subscription as bindings[0]"],
     );
     let twice = one("pattern = 'a/b/.*'").repeat(2);
-    refused(&twice, &[], &["bindings[1] has the pattern and the subscription of bindings[0]"]);
+    refused(&twice, &[], &["bindings[1] has the same pattern and subscription as bindings[0]"]);
     let same = format!("{}{}", one("pattern = 'a/b/.*'"), one("pattern = 'persistent://a/b/.*'"));
-    refused(&same, &[], &["bindings[1] is refused: patterns", "both match the same topics"]);
-    refused(&one("topic = 'flights-partition-1'"), &[], &["bindings[0] is refused", "is one partition"]);
+    refused(&same, &[], &["bindings[1] is invalid: patterns", "both match the same topics"]);
+    refused(&one("topic = 'flights-partition-1'"), &[], &["bindings[0] is invalid", "is a single partition"]);
     refused(
         &one("topic = 'a'\nsubscription = ''"),
         &[],
-        &["bindings[0] is refused: a subscription has 1 to"],
+        &["bindings[0] is invalid: the subscription name has 0 bytes"],
     );
     let lister = "[[bindings]]\ntopic = 'a'\nfilters = ['weir.PropertyEquality']";
-    refused(lister, &[], &["bindings[0] is refused: weir.PropertyEquality is not a filter"]);
+    refused(lister, &[], &["bindings[0] is invalid: weir.PropertyEquality is not a filter"]);
     let filters = vec!["'demo.A'"; 33].join(",");
     let many = format!("[[bindings]]\ntopic = 'a'\nfilters = [{filters}]");
-    refused(&many, &[], &["bindings[0] is refused: a binding may name 32 filters"]);
+    refused(&many, &[], &["bindings[0] is invalid: the binding has 33 filters; the limit is 32"]);
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once_and_where_it_was_set() {
+fn all_errors_are_reported_with_their_origins() {
     let text = "[limits]\nconnections = 0\nkeep-alive = '0s'";
     let error = with_text(text, &[("WEIR_LISTEN_ADMIN", "nowhere")], &["limits.connections=0"]).unwrap_err();
     let lines: Vec<&str> = error.lines().collect();
@@ -468,7 +469,7 @@ fn all_that_is_wrong_is_told_at_once_and_where_it_was_set() {
 }
 
 #[test]
-fn values_that_cannot_be_read_are_told_all_at_once_beside_the_others() {
+fn parse_and_validation_errors_are_reported_together() {
     let text = "[limits]\nkeep-alive = 'soon'\nconections = 5\nmax-message-size = 'x'\nall-deliveries = '8MiB'\n\
         [listing]\nclass = 5\n[log]\nfilter = 'inof'\n[extensions.'a b']\ndeadline = '1ms'\nmemory = '1MiB'\n\
         [extensions.'demo.A']\nmemory = '1KiB'\ndeadlin = '1ms'\n\
@@ -478,79 +479,79 @@ fn values_that_cannot_be_read_are_told_all_at_once_beside_the_others() {
     let found: Vec<&str> =
         error.lines().map(|line| line.split_once("host.toml").map_or(line, |(_, l)| l)).collect();
     for (found, expected) in found.iter().zip([
-        ", line 2: limits.keep-alive cannot be used: \"soon\" is not a duration",
-        ", line 3: limits.conections is no key; did you mean `connections`?",
-        ", line 4: limits.max-message-size cannot be used: \"x\" is not a size",
-        ", line 7: listing.class cannot be used: invalid type: integer `5`",
-        ", line 11: extensions.\"a b\".deadline cannot be used: class name \"a b\" holds ' '",
-        ", line 15: extensions.\"demo.A\".deadlin is no key; did you mean `deadline`?",
-        ", line 17: bindings[0].topic cannot be used: \"x://\" is not a valid topic name",
-        ", line 18: bindings[0].filters cannot be used: class name \"a b\" holds ' '",
-        ", line 19: bindings[1] cannot be used: missing field `filters`",
-        "WEIR_LIMITS_CONNECTIONS: limits.connections cannot be used: invalid type: string \"many\"",
+        ", line 2: limits.keep-alive is invalid: \"soon\" is not a duration",
+        ", line 3: limits.conections is not a known key; did you mean `connections`?",
+        ", line 4: limits.max-message-size is invalid: \"x\" is not a size",
+        ", line 7: listing.class is invalid: invalid type: integer `5`",
+        ", line 11: extensions.\"a b\".deadline is invalid: class name \"a b\" contains ' '",
+        ", line 15: extensions.\"demo.A\".deadlin is not a known key; did you mean `deadline`?",
+        ", line 17: bindings[0].topic is invalid: \"x://\" is not a valid topic name",
+        ", line 18: bindings[0].filters is invalid: class name \"a b\" contains ' '",
+        ", line 19: bindings[1] is invalid: missing field `filters`",
+        "WEIR_LIMITS_CONNECTIONS: limits.connections is invalid: invalid type: string \"many\"",
         "--set broker.max-partitions=0: broker.max-partitions is 0, expected at least 1",
         ", line 9: log.filter is \"inof\"",
         ", line 14: extensions.\"demo.A\".memory is 1KiB, expected at least 64KiB",
     ]) {
         assert!(found.starts_with(expected), "{expected:?} is not the start of {found:?} in:\n{error}");
     }
-    assert_eq!(found.len(), 13, "what depends on a value that cannot be read is not told: {error}");
+    assert_eq!(found.len(), 13, "errors that depend on an unparsed value must be omitted: {error}");
 }
 
-/// `listen.token` is where `listen.token-file` begins, and neither is a part of the other.
+/// `listen.token` is a prefix of `listen.token-file`, but neither is nested under the other.
 #[test]
-fn a_key_that_begins_as_another_one_is_not_taken_for_it() {
+fn key_is_not_confused_with_one_that_it_prefixes() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path().display();
     let file = format!("[listen]\ntoken-file = \"{folder}\"\n");
     let is_a_folder = "line 2: listen.token-file is ";
     refused(&file, &["listen.token=secret"], &[is_a_folder]);
     let unreadable = format!("{file}token = 5\n");
-    refused(&unreadable, &[], &["line 3: listen.token cannot be used", is_a_folder]);
+    refused(&unreadable, &[], &["line 3: listen.token is invalid", is_a_folder]);
     let class = "[extensions.'demo.A.B']\nmemory = '1KiB'\n";
     refused(
         class,
         &["extensions.\"demo.A\"={ memory = \"1MiB\" }"],
         &["line 2: extensions.\"demo.A.B\".memory is"],
     );
-    // What a section is set to as a whole, its keys are set to.
+    // Setting a whole section makes that setting the origin of all its keys.
     let bindings = "bindings=[{topic=\"t\", filters=[]}]";
-    refused("", &[bindings], &["--set bindings=", ": bindings[0] names no filter"]);
+    refused("", &[bindings], &["--set bindings=", ": bindings[0] has no filters"]);
 }
 
 #[test]
-fn what_is_no_toml_is_told_with_its_lines() {
-    refused("[limits\nconnections = 5\n", &[], &["host.toml, line 1 is no TOML: "]);
+fn toml_syntax_errors_are_reported_with_line_numbers() {
+    refused("[limits\nconnections = 5\n", &[], &["host.toml, line 1 is not valid TOML: "]);
     refused(
         "[limits]\nconnections = \n[log]\nfilter = info\n",
         &[],
-        &["line 2 is no TOML", "line 4 is no TOML"],
+        &["line 2 is not valid TOML", "line 4 is not valid TOML"],
     );
     refused("[limits]\nconnections = 99999999999999999999\n", &[], &["line 2"]);
-    refused("[limits]\nconnections\u{a0}= 5\n", &[], &["line 2 is no TOML", "found U+00A0"]);
+    refused("[limits]\nconnections\u{a0}= 5\n", &[], &["line 2 is not valid TOML", "found U+00A0"]);
     refused(
         "[extensions.'demo.A']\nconfig = { a = [nan] }",
         &[],
         &["line 2", "nan and inf are not supported"],
     );
-    refused("listen = 5", &[], &["line 1: listen cannot be used: invalid type: integer `5`, expected keys"]);
+    refused("listen = 5", &[], &["line 1: listen is invalid: invalid type: integer `5`, expected a table"]);
 }
 
 #[test]
-fn a_file_where_a_folder_is_wanted_is_told_so() {
+fn file_and_directory_mixups_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
     for key in ["storage.data", "plugins.folder"] {
         let setting = format!("{key}={}", file.display());
-        refused("", &[&setting], &[&format!("{key} is "), "file, which is a file; expected a folder"]);
+        refused("", &[&setting], &[&format!("{key} is "), "file, which is a file; expected a directory"]);
     }
     let setting = format!("listen.token-file={}", folder.path().display());
-    refused("", &[&setting], &["which is a folder; expected a file"]);
+    refused("", &[&setting], &["which is a directory; expected a file"]);
 }
 
 #[test]
-fn what_is_printed_can_be_read_again() {
+fn printed_configuration_round_trips() {
     let settings =
         ["extensions.\"demo.A\".config={ a = [1] }", "bindings=[{topic=\"t\", filters=[\"demo.A\"]}]"];
     let config = with_text("", &[], &settings).unwrap();
@@ -558,7 +559,7 @@ fn what_is_printed_can_be_read_again() {
 }
 
 #[test]
-fn sizes_are_shown_in_the_largest_whole_unit() {
+fn sizes_are_displayed_in_the_largest_whole_unit() {
     for (text, shown) in
         [("10K", "10KiB"), ("1536", "1536B"), ("5gib", "5GiB"), ("0", "0B"), ("2048", "2KiB")]
     {

@@ -1,32 +1,32 @@
-//! Variables of the environment that set keys: `WEIR_LISTEN_TOKEN_FILE` is `listen.token-file`.
+//! Environment variables that set configuration keys: `WEIR_LISTEN_TOKEN_FILE` sets `listen.token-file`.
 //!
-//! One that is spelt almost as one of weir's is a mistake, as an unknown key of the file is. Others are
-//! nobody's business: tests and supervisors have variables of that beginning, and Kubernetes sets some for
-//! each service that is called `weir…`.
+//! A variable that looks like a misspelling of a known one is an error, like an unknown key in the file.
+//! Other `WEIR_` variables are ignored: tests and supervisors use that prefix, and Kubernetes sets some for
+//! each service named `weir…`.
 
 use super::load::defaults;
 
-/// Variables that are for the command line, not for the configuration.
+/// Variables that the CLI reads. They are not configuration keys.
 pub(crate) const COMMAND_LINE: [&str; 4] = ["WEIR_CONFIG", "WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN"];
 
-/// What all of weir's begin with.
+/// Prefix of all of weir's variables.
 const PREFIX: &str = "WEIR_";
 
-/// The most slips of the keyboard that are taken for a name of weir's.
+/// Maximum edit distance at which a name counts as a misspelling.
 const MOST_SLIPS: usize = 3;
 
-/// What a variable is.
+/// Classification of an environment variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Variable {
-    /// It sets this key.
+    /// Sets the key with this path.
     Key(Vec<String>),
-    /// It was meant to set one: a sentence that follows its name.
+    /// A misspelled variable, with an error message phrased to follow its name.
     Mistaken(String),
-    /// It is no variable of weir's.
+    /// Not a configuration variable.
     Foreign,
 }
 
-/// What a variable of this name is.
+/// Classifies a variable by its name.
 pub(super) fn of(name: &str) -> Variable {
     let Some(rest) = name.strip_prefix(PREFIX).filter(|_| !COMMAND_LINE.contains(&name)) else {
         return Variable::Foreign;
@@ -42,16 +42,17 @@ pub(super) fn of(name: &str) -> Variable {
     if matches!(section, "EXTENSIONS" | "BINDINGS") {
         let section = section.to_ascii_lowercase();
         return Variable::Mistaken(format!(
-            "is no variable of weir's: {section} are set in the configuration file, or by --set"
+            "is not a known variable: {section} can only be set in the configuration file or with \
+                 --set"
         ));
     }
     let names: Vec<String> =
         keys.iter().map(|path| name_of(path)).chain(COMMAND_LINE.map(str::to_owned)).collect();
-    // `--data` and the like are keys without their section.
+    // Catch keys without their section, such as `WEIR_DATA` by analogy with `--data`.
     let of_key = keys.iter().find(|path| name_of(&path[1..]) == name).map(|path| name_of(path));
     let near = || nearest(name, names.iter().map(String::as_str)).map(str::to_owned);
     if let Some(meant) = of_key.or_else(near) {
-        return Variable::Mistaken(format!("is no variable of weir's; did you mean {meant}?"));
+        return Variable::Mistaken(format!("is not a known variable; did you mean {meant}?"));
     }
     let of_section: Vec<&str> = names
         .iter()
@@ -62,12 +63,12 @@ pub(super) fn of(name: &str) -> Variable {
         _ if COMMAND_LINE.iter().any(|name| name[PREFIX.len()..].starts_with(section)) => Variable::Foreign,
         [] => Variable::Foreign,
         _ => {
-            Variable::Mistaken(format!("is no variable of weir's; expected one of {}", of_section.join(", ")))
+            Variable::Mistaken(format!("is not a known variable; expected one of {}", of_section.join(", ")))
         }
     }
 }
 
-/// Those of `names` that begin as weir's do and are not: nobody reads them.
+/// Returns the names that have weir's prefix but are ignored.
 pub(crate) fn foreign<'n>(names: impl Iterator<Item = &'n str>) -> Vec<&'n str> {
     let mut foreign: Vec<&str> = names
         .filter(|name| name.starts_with(PREFIX) && !COMMAND_LINE.contains(name))
@@ -77,8 +78,8 @@ pub(crate) fn foreign<'n>(names: impl Iterator<Item = &'n str>) -> Vec<&'n str> 
     foreign
 }
 
-/// What a command that asks a running weir has against the environment: a name that was meant to be one of
-/// those that it `reads`.
+/// Returns an error message if a name looks like a misspelling of one of the variables that a client command
+/// `reads`.
 pub(crate) fn mistaken_for_the_command_line(
     names: impl Iterator<Item = String>,
     reads: &[&str],
@@ -86,11 +87,11 @@ pub(crate) fn mistaken_for_the_command_line(
     names.filter(|name| matches!(of(name), Variable::Mistaken(_))).find_map(|name| {
         let nearest = nearest(&name, COMMAND_LINE.into_iter())?;
         let meant = reads.contains(&nearest);
-        meant.then(|| format!("{name} is no variable of weir's; did you mean {nearest}?"))
+        meant.then(|| format!("{name} is not a known variable; did you mean {nearest}?"))
     })
 }
 
-/// The one of `known` that `name` was most likely meant to be; `None` if it is too far away from all.
+/// Returns the known name closest to `name`, or `None` if none is close enough.
 fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
     let known = known.filter(|known| !is_one_of_several(name, known));
     let known = known.map(|known| (strsim::damerau_levenshtein(name, known), known));
@@ -99,13 +100,14 @@ fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k s
     (distance <= most).then_some(nearest)
 }
 
-/// `WEIR_TOKEN_A` beside `WEIR_TOKEN`, `WEIR_URL2`: a name that was made from another one, and no slip.
+/// Returns whether `name` is a deliberate variant of `known`, such as `WEIR_TOKEN_A` or `WEIR_URL2`, rather
+/// than a typo.
 fn is_one_of_several(name: &str, known: &str) -> bool {
     name.strip_prefix(known)
         .is_some_and(|more| more.starts_with(|first: char| first == '_' || first.is_ascii_digit()))
 }
 
-/// Every key that a variable can set.
+/// Returns every key that a variable can set.
 fn keys() -> Vec<Vec<String>> {
     let sections = defaults();
     let of = |(section, keys): (&String, &toml::Value)| -> Vec<Vec<String>> {
@@ -113,7 +115,7 @@ fn keys() -> Vec<Vec<String>> {
         keys.map(|key| vec![section.clone(), key.clone()]).collect()
     };
     let mut keys: Vec<Vec<String>> = sections.iter().flat_map(of).collect();
-    // Has no default, so it is not among them.
+    // This key has no default, so it is missing from the default table.
     keys.push(vec!["listing".to_owned(), "config".to_owned()]);
     keys
 }
@@ -122,8 +124,8 @@ fn name_of(path: &[String]) -> String {
     format!("{PREFIX}{}", path.join("_").replace('-', "_").to_ascii_uppercase())
 }
 
-/// `…SERVICE_HOST`, `…SERVICE_PORT`, `…SERVICE_PORT_HTTP`, `…PORT`, `…PORT_6650_TCP_ADDR`: what Kubernetes sets
-/// in every container for a service of that name.
+/// Returns whether the name is one that Kubernetes sets in every container for a service: `…SERVICE_HOST`,
+/// `…SERVICE_PORT`, `…SERVICE_PORT_HTTP`, `…PORT` or `…PORT_6650_TCP_ADDR`.
 ///
 /// Source: Kubernetes, "Service: discovering services, environment variables".
 fn is_of_kubernetes(rest: &str) -> bool {
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_has_a_name() {
+    fn every_key_has_a_variable() {
         let key = |name: &str| match of(name) {
             Variable::Key(path) => path.join("."),
             other => panic!("{name} is {other:?}"),
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_told_with_the_name_that_was_meant() {
+    fn misspelled_variable_gets_a_suggestion() {
         mistaken("WEIR_LISTN_PULSAR", "did you mean WEIR_LISTEN_PULSAR?");
         mistaken("WEIR_LISTEN_PULZAR", "did you mean WEIR_LISTEN_PULSAR?");
         mistaken("WEIR_LIMITS_KEEPALIVE", "did you mean WEIR_LIMITS_KEEP_ALIVE?");
@@ -170,12 +172,12 @@ mod tests {
         mistaken("WEIR_LOG_LEVEL", "expected one of WEIR_LOG_FILTER, WEIR_LOG_FORMAT");
         mistaken("WEIR_ULR", "did you mean WEIR_URL?");
         mistaken("WEIR_TOKENS", "did you mean WEIR_TOKEN?");
-        mistaken("WEIR_EXTENSIONS_DEMO_A_DEADLINE", "extensions are set in the configuration file");
-        mistaken("WEIR_BINDINGS", "bindings are set in the configuration file");
+        mistaken("WEIR_EXTENSIONS_DEMO_A_DEADLINE", "extensions can only be set in the configuration file");
+        mistaken("WEIR_BINDINGS", "bindings can only be set in the configuration file");
     }
 
     #[test]
-    fn a_command_looks_at_the_names_of_what_it_reads() {
+    fn client_commands_check_only_the_variables_they_read() {
         let said = |names: &[&str], reads: &[&str]| {
             mistaken_for_the_command_line(names.iter().map(|name| (*name).to_owned()), reads)
         };
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_others_are_left_alone() {
+    fn unrelated_variables_are_ignored() {
         for name in [
             "HOME",
             "WEIR_TOKEN",
@@ -200,7 +202,7 @@ mod tests {
         ] {
             assert_eq!(of(name), Variable::Foreign, "{name}");
         }
-        // Of services that are called weir, weir-listen, weir-broker.
+        // Set by Kubernetes for services named weir, weir-listen and weir-broker.
         let of_kubernetes = [
             "WEIR_SERVICE_HOST",
             "WEIR_SERVICE_PORT",

@@ -1,5 +1,5 @@
-//! What `weir serve` says once it can be used. Fits a screen; the first lines have a fixed form, so that
-//! a script can read the addresses.
+//! Startup banner, printed when the server is ready. It fits on one screen, and its first lines have a fixed
+//! format so that scripts can read the addresses.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,14 +10,14 @@ use weir_extension::{ExtensionInfo, RefusedFile};
 use crate::cli::output;
 use crate::token::Token;
 
-/// The most extensions that are named.
+/// Maximum number of extensions listed.
 const MOST_SHOWN: usize = 8;
 
-/// What is said.
+/// Contents of the startup banner.
 pub(super) struct Facts<'a> {
     pub(super) pulsar: SocketAddr,
     pub(super) admin: SocketAddr,
-    /// The name server of RocketMQ clients, if they are served.
+    /// Address of the RocketMQ name server, if enabled.
     pub(super) rocketmq: Option<SocketAddr>,
     pub(super) data: PathBuf,
     pub(super) plugins: PathBuf,
@@ -33,7 +33,7 @@ pub(super) fn print(facts: &Facts<'_>) {
 fn render(facts: &Facts<'_>) -> String {
     let mut text = String::new();
     let mut line = |line: std::fmt::Arguments<'_>| {
-        writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("a String takes everything");
+        writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("writing to a string cannot fail");
     };
     line(format_args!("weir {}", env!("CARGO_PKG_VERSION")));
     line(format_args!("pulsar   pulsar://{}", facts.pulsar));
@@ -47,13 +47,13 @@ fn render(facts: &Facts<'_>) -> String {
         match &token.made {
             Some(file) => {
                 line(format_args!(
-                    "token    {} (shown this once; kept in {})",
+                    "token    {} (shown only once; stored in {})",
                     token.reveal(),
                     file.display()
                 ));
             }
             None => {
-                line(format_args!("token    needed to change extensions and bindings (--token, WEIR_TOKEN)"));
+                line(format_args!("token    required to change extensions and bindings (--token, WEIR_TOKEN)"));
             }
         }
     }
@@ -66,7 +66,7 @@ fn render(facts: &Facts<'_>) -> String {
         line(format_args!("  … and {} more: weir extension list", facts.extensions.len() - MOST_SHOWN));
     }
     for file in facts.refused.iter().take(MOST_SHOWN) {
-        line(format_args!("  not in force: {}: {}", file.path.display(), file.reason));
+        line(format_args!("  not active: {}: {}", file.path.display(), file.reason));
     }
     line(format_args!(""));
     line(format_args!("try next"));
@@ -76,7 +76,7 @@ fn render(facts: &Facts<'_>) -> String {
     text
 }
 
-/// Name, form, version, state, in columns.
+/// Formats the name, form, version and state of each extension in columns.
 fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
     let shown = &extensions[..extensions.len().min(MOST_SHOWN)];
     let width = shown.iter().map(|e| e.class.as_str().len()).max().unwrap_or(0);
@@ -89,7 +89,7 @@ fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
         .collect()
 }
 
-/// Three commands that work as they stand, in another terminal.
+/// Returns three example commands that can be pasted into another terminal.
 fn commands(facts: &Facts<'_>) -> [String; 3] {
     let reachable = |address: SocketAddr| match address.ip().is_unspecified() {
         true => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port()),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_stand_in_lines_of_a_fixed_form() {
+    fn address_lines_have_a_fixed_format() {
         let text = render(&facts("127.0.0.1:6650", "127.0.0.1:8080", None));
         for line in [
             "pulsar   pulsar://127.0.0.1:6650",
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_name_addresses_that_are_not_the_defaults() {
+    fn example_commands_include_non_default_addresses() {
         let text = render(&facts("0.0.0.0:7000", "127.0.0.1:41000", None));
         assert!(text.contains("--service-url pulsar://127.0.0.1:7000"), "{text}");
         assert!(text.contains("--url http://127.0.0.1:41000"), "{text}");

@@ -1,16 +1,16 @@
-//! The credentials file: `NAME=value` lines as a shell, systemd or `aws configure` writes them.
+//! Parser for the credentials file: `NAME=value` lines in the style of a shell, systemd or `aws configure`.
 
 use anyhow::{anyhow, bail};
 
 /// Returns the variables, with names in upper case.
 ///
 /// # Errors
-/// Names the line that is not understood, and never quotes it.
+/// Fails on a malformed line. The error gives the line number but never its content.
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<(String, String)>> {
     let mut variables = Vec::new();
     let mut has_section = false;
     for (number, line) in (1..).zip(text.lines()) {
-        // Concatenated files have a byte order mark each.
+        // Each of several concatenated files can have a byte order mark.
         let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
@@ -18,7 +18,8 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Vec<(String, String)>> {
         if line.starts_with('[') && without_comment(line).ends_with(']') {
             if has_section || !variables.is_empty() {
                 bail!(
-                    "line {number}: a second profile starts here, and profiles are not supported; keep one"
+                    "line {number}: a second profile starts here, but only one is supported; remove \
+                         the others"
                 );
             }
             has_section = true;
@@ -38,7 +39,7 @@ fn assignment(line: &str) -> Result<(String, String), &'static str> {
         line.split_once('=').filter(|(name, _)| is_name(name.trim())).ok_or("expected NAME=value")?;
     let value = match written.trim_start().chars().next() {
         Some(quote @ ('"' | '\'')) => {
-            // Quotes inside need no escape, so that JSON can be pasted.
+            // Inner quotes need no escaping, so that JSON can be pasted.
             let inside = &written.trim_start()[1..];
             let mut ends = inside.match_indices(quote).map(|(at, _)| at);
             let end = ends.find(|at| without_comment(&inside[at + 1..]).is_empty());
@@ -60,7 +61,7 @@ fn assignment(line: &str) -> Result<(String, String), &'static str> {
     Ok((name.trim().to_ascii_uppercase(), value.to_owned()))
 }
 
-/// Cuts off a `#` or `;` comment that follows white space.
+/// Removes a `#` or `;` comment that follows whitespace.
 fn without_comment(text: &str) -> &str {
     let mut starts = text.match_indices(['#', ';']).map(|(at, _)| at);
     let start = starts.find(|at| text[..*at].ends_with(char::is_whitespace));
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_read_however_it_is_written() {
+    fn parses_all_supported_syntaxes() {
         for (text, value) in [
             ("A_B=x/+=", "x/+="),
             ("# c\n\n  a_b = x  \n; c\n", "x"),
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_line_and_never_quotes_it() {
+    fn error_gives_the_line_number_but_not_the_content() {
         for (text, expected) in [
             ("A=b\nsecret", "line 2: expected NAME=value"),
             ("set A=secret", "line 1: expected NAME=value"),

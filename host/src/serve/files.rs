@@ -1,16 +1,16 @@
-//! How many files and sockets weir may have open at one time.
+//! File descriptor limit of the process.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Raises that to the most that the system allows. Many a system starts programs with 1024, and lets them have a
-/// hundred times as many: each connection is one, and the store has hundreds.
+/// Raises the soft limit on open files to the hard limit. Many systems default to 1024 but allow a hundred
+/// times more. Each connection needs one descriptor, and the store needs hundreds.
 pub(super) fn allow_all() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {
         return;
     }
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        warn!(%error, limit = ?limit.current, "the limit of open files stays as it is");
+        warn!(%error, limit = ?limit.current, "cannot raise the open file limit");
     }
 }

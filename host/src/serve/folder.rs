@@ -1,4 +1,4 @@
-//! Folders of a start that may fail: what it made and nobody used goes away with it.
+//! Directories created during startup, which are removed again if startup fails.
 
 use std::fs;
 use std::io;
@@ -6,21 +6,23 @@ use std::path::{Path, PathBuf};
 
 use tracing::debug;
 
-/// A folder, made if it was missing. Dropped without having been [kept](Self::keep), those that were made go if
-/// they are empty; of what is in it goes only what was [set aside](Self::set_aside).
+/// Guard for a directory that is created if missing.
+///
+/// Unless [`keep`](Self::keep) is called, dropping it removes the created directories that are empty. Of
+/// their contents, only entries passed to [`discard`](Self::discard) are deleted.
 pub(super) struct Folder {
     path: PathBuf,
-    /// Those that were missing, from the top.
+    /// Directories that this guard created, outermost first.
     made: Vec<PathBuf>,
-    /// Holds what was set aside, and nothing else.
+    /// Temporary directory that holds only the discarded entries.
     aside: Option<PathBuf>,
 }
 
 impl Folder {
-    /// Makes it, and what is missing above it.
+    /// Creates the directory and any missing parents.
     ///
     /// # Errors
-    /// When it cannot be made, or is something else than a folder.
+    /// Fails if it cannot be created, or if the path exists and is not a directory.
     pub(super) fn make(path: &Path) -> io::Result<Self> {
         Self::make_by(path, |path| fs::create_dir(path))
     }
@@ -32,7 +34,7 @@ impl Folder {
         for path in missing.into_iter().rev() {
             match create(path) {
                 Ok(()) => folder.made.push(path.to_owned()),
-                // Somebody else was quicker: it is theirs.
+                // Another process created it first, so it must not be removed.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error),
             }
@@ -43,26 +45,27 @@ impl Folder {
         }
     }
 
-    /// It is used from here on.
+    /// Keeps the directory permanently.
     pub(super) fn keep(mut self) {
         self.made.clear();
     }
 
-    /// Gives up what is in the folder under one of these names, if this start made the folder; what is left empty
-    /// goes. Whatever else somebody has put there stays, and the folder with it.
+    /// Discards the named entries if this guard created the directory, then removes the directory if it is
+    /// empty. Other entries, and the directory that contains them, remain.
     ///
-    /// To be called while what holds the folder against others is held, and that name comes last: so no other weir
-    /// has opened it, and one that comes now finds none of it, rather than what is being deleted.
+    /// Call this while holding the lock that excludes other instances, and list the entry with that lock
+    /// last. No other instance can then have opened the entries, and one that starts now finds none of them
+    /// instead of partly deleted data.
     pub(super) fn set_aside(&mut self, own: &[&str]) {
         if self.made.last() != Some(&self.path) {
             return;
         }
         if let Err(error) = self.move_aside(own) {
-            debug!(path = %self.path.display(), %error, "a new folder stays, with what is in it");
+            debug!(path = %self.path.display(), %error, "cannot discard the contents of a newly created directory");
         }
         self.made.pop();
         if let Err(error) = fs::remove_dir(&self.path) {
-            debug!(path = %self.path.display(), %error, "a new folder stays");
+            debug!(path = %self.path.display(), %error, "cannot remove a newly created directory");
         }
     }
 
@@ -86,11 +89,11 @@ impl Drop for Folder {
         if let Some(aside) = &self.aside
             && let Err(error) = fs::remove_dir_all(aside)
         {
-            debug!(path = %aside.display(), %error, "a folder that nobody used stays");
+            debug!(path = %aside.display(), %error, "cannot remove an unused directory");
         }
         for path in self.made.iter().rev() {
             if let Err(error) = fs::remove_dir(path) {
-                debug!(path = %path.display(), %error, "a new folder stays");
+                debug!(path = %path.display(), %error, "cannot remove a newly created directory");
             }
         }
     }
@@ -101,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_made_goes_and_what_was_there_stays() {
+    fn only_created_directories_are_removed() {
         let home = tempfile::tempdir().unwrap();
         let (there, deep) = (home.path().join("there"), home.path().join("a/b/c"));
         fs::create_dir(&there).unwrap();
@@ -114,12 +117,12 @@ mod tests {
         fs::write(there.join("token"), "kept").unwrap();
         folder.set_aside(&["token"]);
         drop(folder);
-        assert!(there.join("token").exists(), "it was there before");
+        assert!(there.join("token").exists(), "a pre-existing directory must be kept");
 
         let folder = Folder::make(&deep).unwrap();
-        fs::write(deep.join("x"), "by whom?").unwrap();
+        fs::write(deep.join("x"), "unknown owner").unwrap();
         drop(folder);
-        assert!(deep.join("x").exists(), "it holds something, and nobody has said whose it is");
+        assert!(deep.join("x").exists(), "entries that were not discarded must be kept");
         fs::remove_dir_all(home.path().join("a")).unwrap();
 
         let mut folder = Folder::make(&deep).unwrap();
@@ -136,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_new_folder_goes_what_is_named_and_the_rest_stays() {
+    fn discard_removes_only_the_named_entries() {
         let home = tempfile::tempdir().unwrap();
         let data = home.path().join("data");
         let mut folder = Folder::make(&data).unwrap();
@@ -147,12 +150,12 @@ mod tests {
         folder.set_aside(&["store"]);
         drop(folder);
         assert!(!data.join("store").exists());
-        assert!(data.join("plugins/file").exists(), "somebody copied it in meanwhile");
-        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1, "nothing is left beside it");
+        assert!(data.join("plugins/file").exists(), "a file added by another process must be kept");
+        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1, "the temporary directory must be removed");
     }
 
     #[test]
-    fn what_somebody_else_made_meanwhile_is_theirs() {
+    fn directory_created_by_another_process_is_kept() {
         let home = tempfile::tempdir().unwrap();
         let (parent, data) = (home.path().join("a"), home.path().join("a/data"));
         let theirs = parent.join("store");

@@ -1,4 +1,4 @@
-//! weir as a gateway: from the configuration to what `weir-gateway` takes.
+//! Gateway mode: builds the `weir-gateway` listeners and options from the configuration.
 
 use std::sync::Arc;
 
@@ -11,16 +11,18 @@ use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::pulsar::{Advertised, MOST_UNPACKED};
 
-/// What a frame may have beyond the largest message that weir takes: its header, and others beside it in an answer.
+/// Bytes that a frame may have beyond the maximum message size, for its header and other messages in the same
+/// response.
 const FRAME_PADDING: usize = 1024 * 1024;
 
-/// A client from which no whole frame came for so many times `limits.keep-alive` is closed, as by RocketMQ.
+/// Multiple of `limits.keep-alive` after which a client that has sent no complete frame is disconnected, as
+/// in RocketMQ.
 const IDLE_KEEP_ALIVES: u32 = 4;
 
-/// Binds the addresses of a gateway; `None` if weir is none.
+/// Binds the gateway's listeners, or returns `None` if gateway mode is off.
 ///
 /// # Errors
-/// When one cannot be listened on.
+/// Fails if an address cannot be bound.
 pub(super) async fn bind(config: &Config) -> anyhow::Result<Option<Listeners>> {
     if !config.is_gateway() {
         return Ok(None);
@@ -30,14 +32,15 @@ pub(super) async fn bind(config: &Config) -> anyhow::Result<Option<Listeners>> {
     let bound = Listeners::bind(name_server, door).await;
     bound.map(Some).map_err(|(address, error)| {
         anyhow::Error::from(error).context(format!(
-            "{address} cannot be listened on for RocketMQ clients; is the real name server there? (--set \
-             listen.rocketmq-name-server=HOST:PORT chooses another, and nothing there leaves clients to it; \
-             listen.rocketmq-filter-server is the other address)"
+            "cannot listen on {address} for RocketMQ clients; is the real name server using it? \
+                 (choose another address with --set listen.rocketmq-name-server=HOST:PORT, or leave that \
+                 key empty so that clients use the real name server; the other gateway address is \
+                 listen.rocketmq-filter-server)"
         ))
     })
 }
 
-/// Serves until `stop`.
+/// Runs the gateway until `stop` is cancelled.
 pub(super) fn serve(
     house: &House,
     config: &Config,

@@ -1,5 +1,7 @@
-//! The classes that the configuration names: are they what it takes them for, and do they take what it gives
-//! them? A start asks this of the extensions that it has just opened, `weir config check` of a copy of them.
+//! Validation of the classes that the configuration references: each must be of the expected kind and accept
+//! its configuration.
+//!
+//! At startup this runs against the loaded extensions. `weir config check` runs it against a temporary copy.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,42 +17,44 @@ use weir_filter::FilterRef;
 use super::{builtins, extensions_folder, options};
 use crate::config::{BindingEntry, Config};
 
-/// What was found.
+/// Result of validating the referenced classes.
 #[derive(Debug, Default)]
 pub(crate) struct Named {
-    /// Keys that are wrong, and why: a start is refused. `listing.class` is among them also if it cannot be told what
-    /// it names, with all there is looked at: no topic could be listed, whoever's fault that is.
+    /// Invalid keys with their reasons. Any entry prevents startup. After a complete scan, a `listing.class`
+    /// that cannot be resolved is also listed, because topic listing would be unavailable whatever the cause.
     pub(crate) wrong: Vec<(String, String)>,
-    /// What could not be told, once each: subscriptions wait, and the rest is served.
+    /// Distinct reasons why classes could not be checked. Their subscriptions wait, and everything else is
+    /// served.
     pub(crate) unknown: Vec<String>,
 }
 
-/// How much was looked at of what a start finds.
+/// Whether the check saw all extensions that startup would find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// All of it.
+    /// All extensions were seen.
     Whole,
-    /// Not all: what is missing may be in the rest.
+    /// Some were not seen, so a missing class may be among them.
     Part,
 }
 
-/// What a start would find.
+/// Result of a dry run of extension loading.
 #[derive(Debug, Default)]
 pub(crate) struct Rehearsed {
-    /// Of the classes that are named.
+    /// Validation result for the referenced classes.
     pub(crate) named: Named,
-    /// Files of the drop folder that would not come into force.
+    /// Files in the plugin directory that would not be activated.
     pub(crate) refused: Vec<RefusedFile>,
-    /// How many classes there would be, built-in ones among them; `None` if nothing could be looked at.
+    /// Number of classes that would be available, including built-in ones. `None` if nothing could be
+    /// checked.
     pub(crate) classes: Option<usize>,
-    /// What was looked at.
+    /// Sources that were checked.
     pub(crate) looked_at: Vec<String>,
-    /// What was not, and why.
+    /// Sources that were not checked, with reasons.
     pub(crate) not_looked_at: Vec<String>,
 }
 
 impl Named {
-    /// Looks at every class that the configuration names. Calls into extensions.
+    /// Validates every class that the configuration references. Calls into extensions.
     pub(crate) fn look(config: &Config, extensions: &Extensions, seen: Seen) -> Self {
         let mut named = Self::default();
         let listing = &config.listing;
@@ -59,11 +63,12 @@ impl Named {
             Fit::Right => {}
             Fit::Wrong(reason) => named
                 .wrong
-                .push((key.to_owned(), format!("cannot be used, and no topic could be listed: {reason}"))),
+                .push((key.to_owned(), format!("cannot be used, so topic listing would be unavailable: {reason}"))),
             Fit::Unknown(reason) if seen == Seen::Whole => named.wrong.push((
                 key.to_owned(),
                 format!(
-                    "cannot be used, and no topic could be listed, which need not be the file's fault: {reason}"
+                    "cannot be used, so topic listing would be unavailable (the cause may be outside \
+                         the configuration): {reason}"
                 ),
             )),
             Fit::Unknown(reason) => named.unknown.push(reason),
@@ -83,7 +88,7 @@ impl Named {
                     None => format!("bindings[{i}].filters.\"{class}\""),
                 };
                 let fit = extensions.fit(&class, Some(Kind::Filter), config.as_ref());
-                // The configuration of its class was told above.
+                // An invalid class configuration has already been reported above.
                 if !matches!(&fit, Fit::Wrong(reason) if of_classes.contains(&refused(reason))) {
                     named.add(key, fit);
                 }
@@ -103,13 +108,15 @@ impl Named {
 }
 
 fn refused(reason: &str) -> String {
-    format!("is refused: {reason}")
+    format!("is invalid: {reason}")
 }
 
-/// Does what a start does with extensions, in a folder of its own: those that are registered are opened again,
-/// then those of the drop folder. Data and drop folder are only read, and may be those of a weir that runs.
+/// Loads the extensions as startup does, but in a temporary directory: first the registered ones, then those
+/// in the plugin directory. The data and plugin directories are only read, so a running server may be using
+/// them.
 ///
-/// Where there is no room for that, or what is kept cannot be read, nothing is looked at.
+/// Nothing is checked if the temporary directory cannot be created or the stored registrations are
+/// unreadable.
 pub(crate) fn rehearse(config: &Config) -> Rehearsed {
     match open_copy(config) {
         Ok((room, extensions)) => look_around(config, room.path(), &extensions),
@@ -123,10 +130,10 @@ pub(crate) fn rehearse(config: &Config) -> Rehearsed {
 }
 
 fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Arc<Extensions>)> {
-    let room = TempDir::new().context("a folder to try extensions in cannot be made")?;
+    let room = TempDir::new().context("cannot create a temporary directory to load extensions")?;
     let kept = extensions_folder(config);
     let opened = Extensions::open_copy(options(config, room.path().to_owned()), builtins(), &kept);
-    let extensions = opened.with_context(|| format!("{} cannot be looked at", kept.display()))?;
+    let extensions = opened.with_context(|| format!("cannot inspect {}", kept.display()))?;
     Ok((room, extensions))
 }
 
@@ -135,9 +142,9 @@ fn look_around(config: &Config, room: &Path, extensions: &Arc<Extensions>) -> Re
     let (mut looked_at, mut not_looked_at) = (Vec::new(), Vec::new());
     let kept = extensions_folder(config);
     match kept.is_dir() {
-        true => looked_at.push(format!("what is registered in {}", kept.display())),
+        true => looked_at.push(format!("the registrations in {}", kept.display())),
         false => {
-            not_looked_at.push(format!("{}: it is not there yet, nothing is registered", kept.display()));
+            not_looked_at.push(format!("{}: does not exist yet, so nothing is registered", kept.display()));
         }
     }
     let lister = config.listing.class.clone();
@@ -154,7 +161,7 @@ fn look_around(config: &Config, room: &Path, extensions: &Arc<Extensions>) -> Re
             Some(watcher)
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            not_looked_at.push(format!("{}: it is not there yet", folder.display()));
+            not_looked_at.push(format!("{}: does not exist yet", folder.display()));
             None
         }
         Err(error) => {
@@ -180,14 +187,14 @@ fn look_around(config: &Config, room: &Path, extensions: &Arc<Extensions>) -> Re
     }
 }
 
-/// Whether nothing in this folder is run, nor opened as a library.
+/// Returns whether the directory is on a `noexec` mount, where libraries cannot be loaded.
 fn lets_no_code_run(folder: &Path) -> bool {
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{StatVfsMountFlags, statvfs};
         statvfs(folder).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::NOEXEC))
     }
-    // Others do not say it here; temporary folders of theirs are not mounted so.
+    // Other systems do not report this flag here, and do not mount their temporary directories `noexec`.
     #[cfg(not(target_os = "linux"))]
     {
         let _ = folder;
@@ -195,8 +202,9 @@ fn lets_no_code_run(folder: &Path) -> bool {
     }
 }
 
-/// The libraries that were refused in `room`, where none can be opened: that says nothing of a start, which opens
-/// them elsewhere. Takes those of the drop folder out of `refused`.
+/// Describes the native libraries that failed to load in the `noexec` directory `temp_dir`, and removes those
+/// of the plugin directory from `rejected`. These failures say nothing about startup, which loads the
+/// libraries elsewhere.
 fn untold_libraries(refused: &mut Vec<RefusedFile>, known: &[ExtensionInfo], room: &Path) -> Vec<String> {
     let (libraries, others): (Vec<_>, Vec<_>) = std::mem::take(refused)
         .into_iter()
@@ -210,14 +218,14 @@ fn untold_libraries(refused: &mut Vec<RefusedFile>, known: &[ExtensionInfo], roo
         .chain(registered)
         .map(|(what, reason)| {
             format!(
-                "{what}: {reason} (it was tried in {tried}, which is mounted noexec: a start opens it elsewhere, and \
-                 TMPDIR names another folder to try it in)"
+                "{what}: {reason} (it was loaded in {tried}, which is mounted noexec; the server \
+                     loads it elsewhere, so set TMPDIR to another directory to check it)"
             )
         })
         .collect()
 }
 
-/// Tries every file of the drop folder once, and does not look again.
+/// Loads every file in the plugin directory once, without watching for changes.
 fn look_once(extensions: &Arc<Extensions>, folder: PathBuf) -> std::io::Result<Watcher> {
     let never = std::time::Duration::from_secs(24 * 3600);
     let options = WatchOptions { quiet: never, poll: never, events: false, again: never };
@@ -239,31 +247,31 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_and_cannot_be_read_is_said_not_to_have_been_looked_at() {
+    fn unreadable_registrations_are_reported_as_not_checked() {
         let home = tempfile::tempdir().unwrap();
         let mut config = on(home.path());
         config.listing.class = ClassName::new("demo.None").unwrap();
         fs::create_dir_all(home.path().join("data/extensions")).unwrap();
-        fs::write(home.path().join("data/extensions/registrations"), "no folder").unwrap();
+        fs::write(home.path().join("data/extensions/registrations"), "not a directory").unwrap();
         let found = rehearse(&config);
-        assert!(found.not_looked_at.len() == 1 && found.not_looked_at[0].contains("cannot be looked at"));
+        assert!(found.not_looked_at.len() == 1 && found.not_looked_at[0].contains("cannot inspect"));
         assert!(found.named.wrong.is_empty() && found.classes.is_none(), "{found:?}");
     }
 
     #[test]
-    fn a_lister_that_is_not_found_is_wrong_where_all_was_looked_at() {
+    fn missing_lister_is_an_error_only_after_a_complete_scan() {
         let home = tempfile::tempdir().unwrap();
         let mut config = on(home.path());
         config.listing.class = ClassName::new("demo.None").unwrap();
         let (_room, extensions) = open_copy(&config).unwrap();
         let whole = Named::look(&config, &extensions, Seen::Whole);
-        assert!(whole.wrong[0].1.contains("need not be the file's fault: demo.None is not registered"));
+        assert!(whole.wrong[0].1.contains("may be outside the configuration): demo.None is not registered"));
         let part = Named::look(&config, &extensions, Seen::Part);
         assert!(part.wrong.is_empty() && part.unknown[0].contains("demo.None"), "{part:?}");
     }
 
     #[test]
-    fn where_no_library_can_be_opened_those_that_were_refused_are_not_blamed() {
+    fn libraries_on_a_noexec_mount_are_reported_as_not_checked() {
         let file = |path: &str| RefusedFile {
             path: path.into(),
             class: None,
@@ -281,6 +289,6 @@ mod tests {
             "{untold:?}"
         );
         assert!(untold[0].contains("in /tmp, which is mounted noexec"), "{untold:?}");
-        assert!(!lets_no_code_run(Path::new(env!("CARGO_MANIFEST_DIR"))), "weir was built here");
+        assert!(!lets_no_code_run(Path::new(env!("CARGO_MANIFEST_DIR"))), "the build directory must allow execution");
     }
 }

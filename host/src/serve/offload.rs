@@ -1,4 +1,4 @@
-//! Opens the object store that `[offload]` names.
+//! Object store setup from the `[offload]` section.
 
 use anyhow::Context as _;
 use tracing::{error, info};
@@ -8,18 +8,18 @@ use weir_store::Address;
 use super::credentials;
 use crate::config::{Config, Offload};
 
-/// What a store gets of `[offload]`. Without an address ledgers stay where they are.
+/// Attaches the configured object store to `store`. Without `offload.to`, ledgers stay on local disk.
 ///
 /// # Errors
-/// When the address cannot be used, or the file of credentials cannot be read. Nobody is asked whether the store answers, as
-/// weir starts without it: unless ledgers were offloaded to another place before.
+/// Fails if the address is invalid or the credentials file is unreadable. The object store is not contacted,
+/// because weir can start without it, unless ledgers were previously offloaded to a different location.
 pub(super) fn open(config: &Config, store: &Store) -> anyhow::Result<()> {
     let offload = &config.offload;
     if offload.to.is_empty() {
         if store.offload().is_needed()? {
-            error!("older messages lie in an object store, and offload.to names none: they cannot be read");
+            error!("older messages are in an object store but offload.to is not set, so they cannot be read");
         } else if store.offload().is_used() {
-            info!("offload.to names no object store: what was offloaded is read from disk, where it stays");
+            info!("offload.to is not set; offloaded ledgers are kept on local disk and read from there");
         }
         return Ok(());
     }
@@ -27,11 +27,11 @@ pub(super) fn open(config: &Config, store: &Store) -> anyhow::Result<()> {
         weir_store::OffloadOptions { cache_bytes: offload.cache.0, compression: offload.compression };
     let address = offload.to.parse()?;
     store.offload_to(&address, &variables(&address, offload)?, options).context("offload.to")?;
-    info!(to = offload.to, "older ledgers may be offloaded");
+    info!(to = offload.to, "offloading is enabled");
     Ok(())
 }
 
-/// What holds for topics of which no policy says otherwise.
+/// Returns the default offload options, for topics without an overriding policy.
 pub(super) fn options(offload: &Offload) -> weir_broker::OffloadOptions {
     let automatic = Automatic {
         bytes: offload.threshold_size.map(|size| size.0),
@@ -44,10 +44,10 @@ pub(super) fn options(offload: &Offload) -> weir_broker::OffloadOptions {
     }
 }
 
-/// Checks the credentials file as a start does, without the environment.
+/// Checks the credentials file as startup does, but without the environment.
 ///
 /// # Errors
-/// When `offload.credentials-file` would make a start fail.
+/// Fails if `offload.credentials-file` would make startup fail.
 pub(crate) fn check_credentials_file(offload: &Offload) -> anyhow::Result<()> {
     if offload.to.is_empty() || offload.credentials_file.as_os_str().is_empty() {
         return Ok(());
@@ -55,7 +55,7 @@ pub(crate) fn check_credentials_file(offload: &Offload) -> anyhow::Result<()> {
     merge(&offload.to.parse()?, Vec::new(), offload).map(drop)
 }
 
-/// The environment's variables, overridden by those of the credentials file.
+/// Returns the environment's variables, overridden by those in the credentials file.
 fn merge(
     address: &Address,
     environment: Vec<(String, String)>,
@@ -64,14 +64,15 @@ fn merge(
     let path = &offload.credentials_file;
     let file = match path.as_os_str().is_empty() {
         true => None,
-        false => Some(credentials::parse(&weir_text::read(path).context("it cannot be read")?)?),
+        false => Some(credentials::parse(&weir_text::read(path).context("cannot read the file")?)?),
     };
     address.variables(environment, file).map_err(anyhow::Error::msg)
 }
 
-/// Variables for the store, the strongest last: the environment's, those of the file, those that are keys of ours.
+/// Returns the variables for the object store in increasing order of precedence: the environment, the
+/// credentials file, and weir's configuration keys.
 fn variables(address: &Address, offload: &Offload) -> anyhow::Result<Vec<(String, String)>> {
-    // What is not text is nobody's credentials.
+    // Variables that are not UTF-8 cannot be credentials.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let file = &offload.credentials_file;

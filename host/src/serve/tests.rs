@@ -2,7 +2,7 @@ use std::fs;
 
 use super::*;
 
-/// Opens a house on `home`, as a start does whose admin address is not loopback.
+/// Opens a server under `home`, as startup does when the admin address is not loopback.
 fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<Token>> {
     let mut config = Config::default();
     config.storage.data = home.join("data");
@@ -22,22 +22,22 @@ fn unknown_lister(config: &mut Config) {
 }
 
 #[test]
-fn a_start_that_fails_makes_no_token_so_the_next_one_shows_it() {
+fn failed_startup_generates_no_token() {
     let home = tempfile::tempdir().unwrap();
     let error = open(home.path(), unknown_lister).unwrap_err().to_string();
-    assert!(error.contains("no topic could be listed"), "{error}");
+    assert!(error.contains("topic listing would be unavailable"), "{error}");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);
 
-    // A folder that somebody made beforehand stays.
+    // A pre-existing directory is kept.
     fs::create_dir(home.path().join("data")).unwrap();
     open(home.path(), unknown_lister).unwrap_err();
     let token = open(home.path(), |_config| {}).unwrap().unwrap();
-    assert!(token.made.is_some_and(|file| file.exists()), "it is shown");
+    assert!(token.made.is_some_and(|file| file.exists()), "the token must be newly generated so that it is shown");
     assert_eq!(open(home.path(), |_config| {}).unwrap().unwrap().made, None);
 }
 
 #[test]
-fn a_start_that_fails_leaves_alone_what_somebody_put_into_its_new_folder() {
+fn failed_startup_keeps_foreign_files_in_a_new_data_directory() {
     let home = tempfile::tempdir().unwrap();
     let artifact = home.path().join("data/plugins/page.wasm");
     let mut config = Config::default();
@@ -45,7 +45,7 @@ fn a_start_that_fails_leaves_alone_what_somebody_put_into_its_new_folder() {
     config.plugins.folder = home.path().join("data/plugins");
     unknown_lister(&mut config);
     let mut data = Folder::make(&config.storage.data).unwrap();
-    // Copied in while weir starts.
+    // Simulate a file copied in during startup.
     fs::create_dir(artifact.parent().unwrap()).unwrap();
     fs::write(&artifact, "<html>").unwrap();
     House::open(&config, &config::Places::default(), true, &mut data, &admin::Start::new()).err().unwrap();
