@@ -1,10 +1,10 @@
-//! The component form: the canonical ABI of `wit/weir.wit`, written by hand.
+//! WebAssembly component support: a hand-written implementation of the canonical ABI for `wit/weir.wit`.
 //!
-//! A binding generator's guest costs twice as much a message (it copies, and checks again what the host
-//! guarantees). What is generated elsewhere is small here: three exports, two imports, one list of bytes
-//! each way.
+//! Generated guest bindings cost twice as much per message, because they copy data and repeat checks that the
+//! host guarantees. The hand-written code is small: three exports, two imports, and one byte list in each
+//! direction.
 
-#![expect(unsafe_code, reason = "the canonical ABI passes addresses")]
+#![expect(unsafe_code, reason = "the canonical ABI passes raw pointers")]
 
 mod batch;
 
@@ -28,42 +28,42 @@ pub use imports::v1_1;
 #[cfg(target_family = "wasm")]
 pub use imports::{Imports, v1_0};
 
-/// The type of a filter component, as `wit-component` encodes it: the linker makes a component of it.
+/// The component type of a filter, as encoded by `wit-component`. The linker uses it to build the component.
 #[cfg(any(target_family = "wasm", test))]
 pub const FILTER_GUEST: &[u8] = include_bytes!("component/filter-guest.bin");
-/// The type of a lister component.
+/// The component type of a lister.
 #[cfg(any(target_family = "wasm", test))]
 pub const LISTER_GUEST: &[u8] = include_bytes!("component/lister-guest.bin");
-/// The type of a filter component of the minor that only tests know.
+/// The component type of a filter for the test-only next minor version.
 #[cfg(all(any(target_family = "wasm", test), feature = "next-minor"))]
 pub const NEXT_FILTER_GUEST: &[u8] = include_bytes!("component/next-filter-guest.bin");
 
-/// What the host hands a component, and what that answers with: statics, since the canonical ABI has no
-/// place for a receiver.
+/// A mutable static for a component's state, arguments and results. Statics are needed because exports in the
+/// canonical ABI have no receiver.
 ///
-/// A component instance runs one call at a time, in one thread.
+/// A component instance runs one call at a time, on one thread.
 #[cfg(target_family = "wasm")]
 pub struct Global<T>(std::cell::UnsafeCell<T>);
 
 #[cfg(target_family = "wasm")]
 #[cfg(not(target_feature = "atomics"))]
-// SAFETY: without atomics a module has no threads.
+// SAFETY: a module without atomics has no threads.
 unsafe impl<T> Sync for Global<T> {}
 
 #[cfg(target_family = "wasm")]
 impl<T> Global<T> {
-    /// Holds `value`.
+    /// Wraps `value`.
     pub const fn new(value: T) -> Self {
         Self(std::cell::UnsafeCell::new(value))
     }
 
-    /// The value.
+    /// Returns a mutable reference to the value.
     ///
     /// # Safety
-    /// No other reference from here may be in use.
-    #[expect(clippy::mut_from_ref, reason = "what a cell is for")]
+    /// No other reference returned by this method may be in use.
+    #[expect(clippy::mut_from_ref, reason = "interior mutability; the caller guarantees exclusive access")]
     pub(crate) unsafe fn get(&self) -> &mut T {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees exclusive access.
         unsafe { &mut *self.0.get() }
     }
 }

@@ -1,42 +1,48 @@
-//! How an extension is configured: a JSON object, and a JSON Schema that says so to everybody else.
+//! Extension configuration: a JSON object, described by a JSON Schema.
 
 use crate::verdict::Error;
 
-/// A configuration. `#[derive(Config)]` makes it of a struct:
+/// The configuration of an extension. Derive it for a struct with `#[derive(Config)]`:
 ///
 /// ```
 /// use weir_plugin_api::Config;
 ///
-/// /// Which flights are late.
+/// /// Selects late flights.
 /// #[derive(Config)]
 /// struct Late {
-///     /// From how many minutes on.
+///     /// The minimum delay, in minutes.
 ///     minutes: i64,
-///     /// Only those of this carrier.
+///     /// Selects only this carrier's flights.
 ///     carrier: Option<String>,
 ///     #[config(default = 10)]
-///     most: u32,
+///     limit: u32,
 /// }
-/// assert!(Late::SCHEMA.contains(r#""description":"From how many minutes on.""#));
-/// assert_eq!(Late::parse(r#"{"minutes": 60}"#).unwrap().most, 10);
+/// assert!(Late::SCHEMA.contains(r#""description":"The minimum delay, in minutes.""#));
+/// assert_eq!(Late::parse(r#"{"minutes": 60}"#).unwrap().limit, 10);
 /// assert!(Late::parse(r#"{"minutes": 60, "hours": 1}"#).is_err());
 /// ```
 ///
-/// Fields that are an `Option`, or have a `default`, may be left out; unknown ones are refused. A field
-/// may be a number, `bool`, `String`, another struct or enum without values that derives `Config`, an
-/// `Option` or `Vec` of one, or a `BTreeMap` from `String` to one.
+/// Doc comments become descriptions in the schema. A field can be omitted if it is an `Option` or has a
+/// `default`. Unknown fields are rejected.
+///
+/// A field can have any of these types:
+///
+/// - a number, `bool` or `String`
+/// - a struct, or an enum with only unit variants, that derives `Config`
+/// - an `Option` or `Vec` of a supported type, or a `BTreeMap` from `String` to one
 pub trait Config: Sized {
-    /// The JSON Schema (2020-12) that a configuration must meet, made by the compiler.
+    /// The JSON Schema (draft 2020-12) that a configuration must satisfy. The derive generates it at compile
+    /// time.
     const SCHEMA: &'static str;
 
-    /// Reads a configuration.
+    /// Parses a configuration from JSON.
     ///
     /// # Errors
-    /// When it is no JSON, or does not meet the schema.
+    /// Fails if the text is not valid JSON or does not satisfy the schema.
     fn parse(json: &str) -> Result<Self, Error>;
 }
 
-/// No configuration: only `{}` is accepted.
+/// The configuration of an extension that has no settings. It accepts only `{}`.
 impl Config for () {
     const SCHEMA: &'static str = r#"{"type":"object","additionalProperties":false}"#;
 
@@ -49,13 +55,13 @@ impl Config for () {
     }
 }
 
-/// A type that a field of a configuration may have.
+/// A type that can be used for a configuration field.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be part of a configuration",
+    message = "`{Self}` cannot be used as a configuration field",
     note = "use a number, bool, String, Option, Vec, BTreeMap<String, _>, or a type that derives Config"
 )]
 pub trait Schema {
-    /// What its JSON looks like: a JSON Schema, an object with at least one key.
+    /// The type's JSON Schema, which must be an object with at least one key.
     const JSON: &'static str;
 }
 
@@ -77,7 +83,7 @@ schemas! {
     u64 => r#"{"type":"integer","minimum":0,"maximum":18446744073709551615}"#,
 }
 
-/// The length of texts joined.
+/// Returns the total length of `parts`.
 pub const fn joined_len(parts: &[&str]) -> usize {
     let mut len = 0;
     let mut part = 0;
@@ -88,7 +94,7 @@ pub const fn joined_len(parts: &[&str]) -> usize {
     len
 }
 
-/// Joins texts while compiling; `LEN` is their [`joined_len`].
+/// Concatenates `parts` at compile time. `LEN` must be their [`joined_len`].
 pub const fn joined<const LEN: usize>(parts: &[&str]) -> [u8; LEN] {
     let mut bytes = [0; LEN];
     let mut at = 0;
@@ -106,16 +112,16 @@ pub const fn joined<const LEN: usize>(parts: &[&str]) -> [u8; LEN] {
     bytes
 }
 
-/// A schema without the brace that closes it: a field adds its own description and default there. Where
-/// the type has one too, the later key counts, which is the field's.
+/// Strips a schema's closing brace, so that a field can append its own description and default. If the type
+/// has the same key, the field's value comes later and takes precedence.
 pub const fn open(schema: &str) -> &str {
     schema.split_at(schema.len() - 1).0
 }
 
-/// What was joined, as text.
+/// Converts the concatenated bytes back to a string.
 pub const fn as_text(bytes: &'static [u8]) -> &'static str {
     match std::str::from_utf8(bytes) {
         Ok(text) => text,
-        Err(_) => panic!("texts joined are text"),
+        Err(_) => panic!("concatenated strings are valid UTF-8"),
     }
 }

@@ -1,8 +1,10 @@
-//! `export!`: an extension's entry points, in both forms.
+//! The `export!` macro, which generates an extension's entry points for both the native library and the
+//! component.
 
-/// Makes an extension of a type: `export!(MyFilter)` of a [`MessageFilter`](crate::MessageFilter),
-/// `export!(lister MyLister)` of a [`TopicLister`](crate::TopicLister). Once in a crate, which must be a
-/// `cdylib`.
+/// Exports a type as the crate's extension.
+///
+/// Use `export!(MyFilter)` for a [`MessageFilter`](crate::MessageFilter) and `export!(lister MyLister)` for a
+/// [`TopicLister`](crate::TopicLister). The crate must be a `cdylib` and can invoke this macro only once.
 #[macro_export]
 macro_rules! export {
     (lister $type:ty) => {
@@ -116,7 +118,7 @@ macro_rules! export {
     };
 }
 
-/// A filter component's exports, of one minor.
+/// Generates a filter component's exports for one minor version.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __filter_component {
@@ -150,8 +152,8 @@ macro_rules! __filter_component {
     };
 }
 
-/// The custom section from which the linker knows which component to make. It lies in the author's crate,
-/// or the linker would leave it out with the object file that nothing else is taken from.
+/// Generates the custom section that tells the linker which component type to build. It must be in the
+/// author's crate; in this crate, the linker would drop it with the otherwise unused object file.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __component_type {
@@ -170,14 +172,14 @@ macro_rules! __component_type {
     };
 }
 
-/// A native library's root module, and the static by which the host finds it. What
-/// `#[export_root_module]` writes, without the author's crate depending on `abi_stable`.
+/// Generates a native library's root module and the static through which the host finds it. This is
+/// equivalent to `#[export_root_module]`, but the author's crate does not need to depend on `abi_stable`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __native_root {
     ($minor:ident, $root:expr) => {
         #[cfg(panic = "abort")]
-        compile_error!("a native extension must unwind: build it with panic = \"unwind\"");
+        compile_error!("a native extension must unwind on panic: build it with panic = \"unwind\"");
 
         use $crate::private::abi_stable::library::{
             __call_root_module_loader, CheckTypeLayout, LibHeader, RootModuleResult,
@@ -191,7 +193,7 @@ macro_rules! __native_root {
         extern "C" fn erased_root() -> RootModuleResult {
             __call_root_module_loader(root)
         }
-        // SAFETY: the constructor gives the module of the type that the header names.
+        // SAFETY: the constructor returns a root module of the type that the header declares.
         #[unsafe(no_mangle)]
         static _1as_0lib_1header_0root_bmodule_bloader: LibHeader = unsafe {
             LibHeader::from_constructor::<weir::$minor::RootRef>(erased_root, CheckTypeLayout::Yes)

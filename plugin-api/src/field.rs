@@ -1,46 +1,48 @@
-//! What of a message a filter reads: declared, so that nothing else is carried to it.
+//! Declarations of the message fields that a filter reads. The host passes only those fields to the filter.
 
-/// A field of a message.
+/// A message field that a filter can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
-    /// A property that the producer set, by its name. Text.
+    /// The message property with this name, as text.
     Property(&'static str),
-    /// A property that is read as a whole number, by its name: digits, with a sign if need be. The host reads
-    /// it, once for all filters, which costs less than to parse its text. Missing if it is no such number.
+    /// The message property with this name, as an integer: decimal digits with an optional sign. Missing if
+    /// the value is not such an integer. The host parses it once for all filters, which is cheaper than
+    /// parsing the text in the filter.
     Number(&'static str),
-    /// The partition key. Text; missing if the message has none.
+    /// The partition key, as text. Missing if the message has none.
     Key,
-    /// The ordering key. Bytes.
+    /// The ordering key, as bytes.
     OrderingKey,
-    /// The full name of the topic. Text.
+    /// The full topic name, as text.
     Topic,
-    /// The producer's name. Text.
+    /// The producer name, as text.
     Producer,
-    /// When the producer published it, in milliseconds since 1970. A number.
+    /// The publish time, as milliseconds since the Unix epoch.
     PublishTime,
-    /// The event time that the producer set, in milliseconds since 1970. A number; missing if it set none.
+    /// The event time, as milliseconds since the Unix epoch. Missing if the producer did not set it.
     EventTime,
-    /// The producer's sequence id. A number.
+    /// The producer's sequence id, as a number.
     SequenceId,
-    /// What the producer sent, decompressed. Bytes.
+    /// The decompressed payload, as bytes.
     Payload,
-    /// The name of the subscription that it is judged for. Text.
+    /// The name of the subscription that the message is evaluated for, as text.
     Subscription,
-    /// A property of that subscription, by its name. Text.
+    /// The subscription property with this name, as text.
     SubscriptionProperty(&'static str),
-    /// The name of the consumer that it is offered to. Text; missing where there is none, as when somebody asks what
-    /// would become of a backlog.
+    /// The name of the consumer that would receive the message, as text. Missing if there is no consumer, as
+    /// in a backlog analysis.
     ///
-    /// What a filter says once stands, otherwise. One that reads this, a property of the consumer or the count of
-    /// redeliveries is asked each time that a message is offered: its verdict is about that.
+    /// A message is normally evaluated once, and the verdict also applies to redeliveries. A filter that
+    /// reads this field, a consumer property or the redelivery count is instead called on every delivery
+    /// attempt, and its verdict applies only to that attempt.
     Consumer,
-    /// A property that this consumer has told of itself, by its name. Text.
+    /// The consumer's metadata property with this name, as text.
     ConsumerProperty(&'static str),
-    /// How often a consumer has had it and asked for it again. A number.
+    /// The number of times that a consumer has received the message and requested redelivery.
     RedeliveryCount,
 }
 
-/// What is found by a name that an author or a configuration chooses.
+/// The kinds of field whose name is chosen by the author or the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Named {
     Property,
@@ -50,7 +52,7 @@ pub(crate) enum Named {
 }
 
 impl Named {
-    /// How an author declares it.
+    /// Returns the name under which an author declares this kind, for error messages.
     pub(crate) const fn declared_as(self) -> &'static str {
         match self {
             Self::Property => "property",
@@ -60,7 +62,7 @@ impl Named {
         }
     }
 
-    /// The key that the contract has for it, and what stands behind the name.
+    /// Returns this kind's JSON key in the contract, and the JSON text that follows the name.
     const fn json(self) -> (&'static str, &'static str) {
         match self {
             Self::Property => ("property", "}"),
@@ -71,19 +73,20 @@ impl Named {
     }
 }
 
-/// Where a field's column is found, by its slot.
+/// The location of a field's column, by slot.
 #[derive(Clone, Copy)]
 pub(crate) enum Place {
-    /// Among those that a constant declares.
+    /// A field that is declared in `READS`.
     Declared(usize),
-    /// The same, of a [`Field::Property`] that is read as text or a [`Field::Number`] that is read as a number.
+    /// A declared [`Field::Property`] that is read as text, or a declared [`Field::Number`] that is read as a
+    /// number.
     Property(usize),
-    /// Among all.
+    /// A field that `reads()` added. The slot indexes all columns.
     Added(usize),
 }
 
 impl Field {
-    /// What it is a name of, and that name; `None` for what the contract itself has a name for.
+    /// Returns the kind and name of a user-named field, or `None` if the contract defines the field's name.
     #[inline(always)]
     const fn chosen(self) -> Option<(Named, &'static str)> {
         Some(match self {
@@ -95,7 +98,7 @@ impl Field {
         })
     }
 
-    /// The name that the contract has for it; none for what has a [chosen](Self::chosen) one.
+    /// Returns the field's name in the contract, or an empty string for a [user-named](Self::chosen) field.
     const fn name(self) -> &'static str {
         match self {
             Self::Property(_)
@@ -117,7 +120,7 @@ impl Field {
     }
 }
 
-/// The fields that a filter reads, in order: the place of each is its slot.
+/// The ordered list of fields that a filter reads. A field's position in the list is its slot.
 ///
 /// ```
 /// use weir_plugin_api::{Field, Fields};
@@ -125,82 +128,84 @@ impl Field {
 /// const READS: Fields = Fields::property("delay").and_property("carrier").and(Field::Key);
 /// ```
 ///
-/// Looking a field up compares it with each that is declared. The compiler does that once and for all
-/// for a constant; properties that only the configuration names cost a few nanoseconds more.
+/// A field is looked up by a linear search. For fields that are declared in a constant, the compiler resolves
+/// the search at compile time. Properties that are named by the configuration cost a few nanoseconds more per
+/// access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fields {
     declared: [Field; Self::MAX],
     len: usize,
-    /// What only the configuration names. Their slots follow those of `declared`.
+    /// Properties that are named by the configuration. Their slots follow those of `declared`.
     configured: Vec<(Named, Box<str>)>,
 }
 
 impl Fields {
-    /// The most fields that can be declared in a constant. More can be added by the configuration, with
-    /// [`and_configured`](Self::and_configured).
+    /// The maximum number of fields that a constant can declare. [`and_configured`](Self::and_configured) can
+    /// add more at run time.
     pub const MAX: usize = 32;
 
-    /// No field: the verdict is the same for every message.
+    /// The empty list, for a filter whose verdict does not depend on the message.
     pub const NONE: Self = Self { declared: [Field::Key; Self::MAX], len: 0, configured: Vec::new() };
 
-    /// One property, by its name.
+    /// Creates a list with one property, read as text.
     pub const fn property(name: &'static str) -> Self {
         Self::NONE.and(Field::Property(name))
     }
 
-    /// One property that is read as a number, by its name.
+    /// Creates a list with one property, read as an integer.
     pub const fn number(name: &'static str) -> Self {
         Self::NONE.and(Field::Number(name))
     }
 
-    /// One field.
+    /// Creates a list with one field.
     pub const fn of(field: Field) -> Self {
         Self::NONE.and(field)
     }
 
-    /// These, and a property.
+    /// Adds a property, read as text.
     #[must_use]
     pub const fn and_property(self, name: &'static str) -> Self {
         self.and(Field::Property(name))
     }
 
-    /// These, and a property that is read as a number.
+    /// Adds a property, read as an integer.
     #[must_use]
     pub const fn and_number(self, name: &'static str) -> Self {
         self.and(Field::Number(name))
     }
 
-    /// These, and a field.
+    /// Adds a field.
     ///
     /// # Panics
-    /// When there are [`MAX`](Self::MAX) already; in a constant that is an error of the compiler.
+    /// Panics if the list already declares [`MAX`](Self::MAX) fields. In a constant, that is a compile error.
     #[must_use]
     pub const fn and(mut self, field: Field) -> Self {
-        assert!(self.len < Self::MAX, "a filter declares at most 32 fields");
+        assert!(self.len < Self::MAX, "a filter can declare at most 32 fields");
         self.declared[self.len] = field;
         self.len += 1;
         self
     }
 
-    /// These, and a property that the configuration names. For [`MessageFilter::reads`](crate::MessageFilter::reads).
+    /// Adds a property whose name comes from the configuration, read as text. Use it in
+    /// [`MessageFilter::reads`](crate::MessageFilter::reads).
     #[must_use]
     pub fn and_configured(self, name: impl Into<String>) -> Self {
         self.with_configured(Named::Property, name.into())
     }
 
-    /// The same of a property that is read as a number.
+    /// Adds a property whose name comes from the configuration, read as an integer.
     #[must_use]
     pub fn and_configured_number(self, name: impl Into<String>) -> Self {
         self.with_configured(Named::Number, name.into())
     }
 
-    /// The same of a property of the subscription.
+    /// Adds a subscription property whose name comes from the configuration.
     #[must_use]
     pub fn and_configured_of_subscription(self, name: impl Into<String>) -> Self {
         self.with_configured(Named::SubscriptionProperty, name.into())
     }
 
-    /// The same of a property of the consumer.
+    /// Adds a consumer property whose name comes from the configuration.
     #[must_use]
     pub fn and_configured_of_consumer(self, name: impl Into<String>) -> Self {
         self.with_configured(Named::ConsumerProperty, name.into())
@@ -211,24 +216,24 @@ impl Fields {
         self
     }
 
-    /// Whether the others come first here, in the same order: they have the same slots then.
+    /// Returns whether `others` is a prefix of this list, so that its fields have the same slots in both.
     pub(crate) fn begins_with(&self, others: &Self) -> bool {
         let declared = self.declared[..self.len].starts_with(&others.declared[..others.len]);
         declared && self.configured.starts_with(&others.configured)
     }
 
-    /// How many there are.
+    /// Returns the number of fields.
     pub(crate) fn len(&self) -> usize {
         self.len + self.configured.len()
     }
 
-    /// Those that a constant may have, by slot.
+    /// Returns the declared fields, indexed by slot.
     #[cfg(any(target_family = "wasm", test))]
     pub(crate) fn declared(&self) -> &[Field] {
         &self.declared[..self.len]
     }
 
-    /// The slot of what has such a name.
+    /// Returns the slot of a user-named field.
     #[inline(always)]
     pub(crate) fn slot_of_named(&self, named: Named, name: &str) -> Option<usize> {
         for (slot, field) in self.declared[..self.len].iter().enumerate() {
@@ -245,13 +250,13 @@ impl Fields {
         Some(self.len + self.configured.iter().position(is_called)?)
     }
 
-    /// The slot of a field that the contract has a name for.
+    /// Returns the slot of a field whose name the contract defines.
     #[inline(always)]
     pub(crate) fn slot_of(&self, field: Field) -> Option<usize> {
         self.declared[..self.len].iter().position(|declared| *declared == field)
     }
 
-    /// The list that `configure` answers with.
+    /// Returns the JSON list that `configure` returns to the host.
     pub(crate) fn to_json(&self) -> String {
         let mut json = String::from("[");
         for field in &self.declared[..self.len] {
@@ -284,7 +289,8 @@ fn push_pair(json: &mut String, key: &str, value: &str, end: &str) {
     json.push_str(end);
 }
 
-/// Equality of names. Written out, since on wasm `==` is a call to a loop over bytes; names are short.
+/// Compares two names. The loop is written out because `==` compiles to a function call on wasm, and names
+/// are short.
 #[inline(always)]
 fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && {
@@ -311,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_the_place_in_the_declaration() {
+    fn slot_is_the_position_in_the_declaration() {
         assert_eq!(property(&READS, "delay"), Some(0));
         assert_eq!(property(&READS, "carrier"), Some(1));
         assert_eq!(READS.slot_of(Field::Key), Some(2));
@@ -320,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_properties_come_after_the_declared() {
+    fn configured_properties_follow_the_declared_ones() {
         let reads = READS.and_configured(String::from("tail")).and(Field::Payload);
         assert_eq!(reads.slot_of(Field::Payload), Some(3));
         assert_eq!(property(&reads, "tail"), Some(4));
@@ -331,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_property_may_be_read_as_text_and_as_a_number() {
+    fn property_can_be_read_as_text_and_as_a_number() {
         let reads = Fields::number("n").and_property("n").and_configured_number("c").and_configured("c");
         assert_eq!((number(&reads, "n"), property(&reads, "n")), (Some(0), Some(1)));
         assert_eq!((number(&reads, "c"), property(&reads, "c")), (Some(2), Some(3)));
@@ -344,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_be_one_of_the_subscription_or_of_the_consumer() {
+    fn message_subscription_and_consumer_properties_are_distinct() {
         let reads = Fields::property("region")
             .and(Field::ConsumerProperty("region"))
             .and(Field::SubscriptionProperty("region"))
@@ -364,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_keep_their_slots_when_others_follow() {
+    fn appending_fields_preserves_slots() {
         assert!(READS.begins_with(&READS));
         assert!(READS.and(Field::Topic).and_configured("tail").begins_with(&READS));
         assert!(!Fields::property("delay").begins_with(&READS));
@@ -379,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_has_the_name_of_the_contract() {
+    fn field_names_match_the_contract() {
         let all = Fields::of(Field::Key)
             .and(Field::OrderingKey)
             .and(Field::Topic)

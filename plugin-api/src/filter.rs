@@ -1,61 +1,64 @@
-//! The trait of everything that judges messages.
+//! The [`MessageFilter`] trait.
 
 use crate::config::Config;
 use crate::field::Fields;
 use crate::message::Message;
 use crate::verdict::{Error, Verdict};
 
-/// Judges messages.
+/// A filter that decides which messages a subscription receives.
 ///
-/// There is one instance for each artifact, configuration and worker of the host, and it is called by one
-/// thread at a time. What it remembers is a cache: it goes when the extension is replaced, panics or takes
-/// too long, and other workers do not see it.
+/// The host creates one instance per artifact, configuration and filter worker, and calls it from one thread
+/// at a time. Treat the instance's state as a cache: it is not shared with other workers, and it is lost when
+/// the extension is replaced, panics or exceeds its deadline.
 pub trait MessageFilter: Sized + Send + 'static {
-    /// Its configuration; `()` if it has none.
+    /// The configuration type. Use `()` if the filter has no settings.
     type Config: Config;
 
-    /// The name that it is bound by: letters, digits and `._-`, as `com.example.LateFlights`.
+    /// The class name by which bindings refer to the filter, such as `com.example.LateFlights`. It can
+    /// contain letters, digits and `._-`.
     const CLASS: &'static str;
 
-    /// The fields of a message that it reads. Others are not carried to it.
+    /// The message fields that the filter reads. The host passes no other fields to it.
     const READS: Fields;
 
-    /// Makes an instance.
+    /// Creates an instance from a configuration.
     ///
     /// # Errors
-    /// When it cannot work with this configuration: the sentence is shown to whoever set it.
+    /// Return an error to reject the configuration. Its message is shown to the operator who set the
+    /// configuration.
     fn new(config: Self::Config) -> Result<Self, Error>;
 
-    /// The fields that it reads with its configuration, where [`READS`](Self::READS) cannot name them
-    /// all: `Self::READS` with [`and`](Fields::and) or [`and_configured`](Fields::and_configured). Asked
-    /// for once.
+    /// Returns the fields that this instance reads. Override it if they depend on the configuration, and
+    /// extend [`READS`](Self::READS) with [`and`](Fields::and) or [`and_configured`](Fields::and_configured).
+    /// It is called once per instance.
     fn reads(&self) -> Fields {
         Self::READS
     }
 
-    /// Judges one message.
+    /// Evaluates one message and returns the verdict.
     ///
     /// # Errors
-    /// When it cannot be judged. That is no reject: the binding's policy decides.
+    /// Return an error if the message cannot be evaluated. An error is not a rejection: the binding's failure
+    /// policy decides what happens to the message.
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error>;
 }
 
-/// A filter that is ready, and what it reads.
+/// A configured filter and the fields that it reads.
 pub(crate) struct Ready<F> {
     pub(crate) filter: F,
-    /// `READS` and what its configuration has added.
+    /// `READS`, followed by the fields that the configuration added.
     pub(crate) reads: Fields,
 }
 
 impl<F: MessageFilter> Ready<F> {
-    /// As a reference to a constant: the compiler then finds the slots of what it names.
+    /// A reference to the constant, which lets the compiler resolve slots at compile time.
     pub(crate) const READS: &'static Fields = &F::READS;
 
     pub(crate) fn new(config: &str) -> Result<Self, Error> {
         let filter = F::new(F::Config::parse(config)?)?;
         let reads = filter.reads();
         if !reads.begins_with(Self::READS) {
-            return Err(Error::new("reads() must begin with Self::READS, and add to it"));
+            return Err(Error::new("reads() must start with Self::READS and can only append fields to it"));
         }
         Ok(Self { filter, reads })
     }

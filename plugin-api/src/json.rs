@@ -1,6 +1,6 @@
-//! The little JSON that is written by hand: a serializer would add to every component.
+//! Minimal hand-written JSON output. A serializer would increase the size of every component.
 
-/// Appends a text as a JSON string.
+/// Appends `text` as a JSON string.
 pub(crate) fn push_string(json: &mut String, text: &str) {
     json.push('"');
     for c in text.chars() {
@@ -10,7 +10,7 @@ pub(crate) fn push_string(json: &mut String, text: &str) {
             '\u{0}'..='\u{1f}' => {
                 json.push_str("\\u00");
                 for digit in [u32::from(c) >> 4, u32::from(c) & 15] {
-                    json.push(char::from_digit(digit, 16).expect("four bits"));
+                    json.push(char::from_digit(digit, 16).expect("four bits are a valid hex digit"));
                 }
             }
             _ => json.push(c),
@@ -19,7 +19,7 @@ pub(crate) fn push_string(json: &mut String, text: &str) {
     json.push('"');
 }
 
-/// What an extension says of itself.
+/// Builds the JSON object that `meta.describe` returns.
 pub(crate) fn describe(class: &str, kind: &str, version: &str, contract: &str, schema: &str) -> String {
     let mut json = String::from("{\"class\":");
     push_string(&mut json, class);

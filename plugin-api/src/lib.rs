@@ -1,4 +1,7 @@
-//! The contract for authors of weir extensions: one crate, about ten lines, both artifacts.
+//! The API for writing weir extensions: message filters and topic listers. One crate builds as both a native
+//! library and a WebAssembly component.
+//!
+//! This is a complete filter:
 //!
 //! ```
 //! use weir_plugin_api::*;
@@ -26,13 +29,19 @@
 //! # fn main() {}
 //! ```
 //!
-//! With `crate-type = ["cdylib"]`, `cargo build --release` gives a native library (`.so`), and
-//! `cargo build --release --target wasm32-wasip2` a component (`.wasm`). Both are the same extension to
-//! weir. Panics must unwind (the default): a library that aborts would take the host with it.
+//! Set `crate-type = ["cdylib"]` and build either artifact. weir treats both as the same extension.
 //!
-//! A lister implements [`TopicLister`], where there is one to copy, and ends with `export!(lister MyLister)`.
+//! | Artifact | Command |
+//! | --- | --- |
+//! | Native library (`.so`) | `cargo build --release` |
+//! | Component (`.wasm`) | `cargo build --release --target wasm32-wasip2` |
+//!
+//! Panics must unwind, which is the default. A native library that aborts on panic would terminate the host.
+//!
+//! A lister implements [`TopicLister`], whose documentation has an example, and is exported with
+//! `export!(lister MyLister)`.
 
-// In reading order.
+// The modules are listed in reading order.
 mod config;
 mod field;
 mod filter;
@@ -58,7 +67,7 @@ pub use message::Message;
 pub use verdict::{Error, Verdict};
 pub use weir_plugin_derive::Config;
 
-/// What the macros use: no part of the contract.
+/// Support code for the macros. It is not part of the public API.
 #[doc(hidden)]
 pub mod private {
     #[cfg(not(target_family = "wasm"))]

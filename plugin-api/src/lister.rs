@@ -1,79 +1,83 @@
-//! The trait of everything that answers which topics a client may see. It works on sets, so that an
-//! answer over ten million topics makes no name.
+//! The [`TopicLister`] trait. A lister operates on set handles, so it can filter ten million topics without
+//! materializing their names.
 
 use std::collections::BTreeMap;
 
 use crate::config::Config;
 use crate::verdict::Error;
 
-/// Answers which topics a client may see.
+/// A lister that decides which topics a client sees in a topic listing.
 ///
 /// ```
 /// use weir_plugin_api::*;
 ///
-/// /// Shows a team its own topics, and those that are for all.
-/// struct OfTeam;
+/// /// Lists a team's own topics and the topics shared by all teams.
+/// struct TeamLister;
 ///
-/// impl TopicLister for OfTeam {
+/// impl TopicLister for TeamLister {
 ///     type Config = ();
-///     const CLASS: &'static str = "demo.OfTeam";
+///     const CLASS: &'static str = "demo.TeamLister";
 ///
 ///     fn new((): ()) -> Result<Self, Error> {
 ///         Ok(Self)
 ///     }
 ///
 ///     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error> {
-///         let for_all = topics.with_property("team", "all");
+///         let shared = topics.with_property("team", "all");
 ///         match request.properties.get("team") {
-///             Some(team) => for_all.unite(&topics.with_property("team", team)),
-///             None => Ok(for_all),
+///             Some(team) => shared.unite(&topics.with_property("team", team)),
+///             None => Ok(shared),
 ///         }
 ///     }
 /// }
 ///
-/// export!(lister OfTeam);
+/// export!(lister TeamLister);
 /// # fn main() {}
 /// ```
 ///
-/// What a client says of itself comes from a stranger. [`Topics::with_property`] compares it as it is; a database
-/// gets it as a bound value. Never write it into a pattern or a statement: `.*` would be every team.
+/// A client's properties are untrusted input. Pass them to [`Topics::with_property`], which compares them
+/// literally, or to a database as bound parameters. Never interpolate them into a pattern or an SQL
+/// statement: the value `.*` would match every team.
 ///
-/// An instance belongs to one worker of the host, and is called by one thread at a time; what it remembers
-/// is a cache. It may take its time (ask a database, say): it has a deadline and a pool of its own.
+/// Each instance belongs to one of the host's workers and is called from one thread at a time. Treat its
+/// state as a cache. A lister can block, for example on a database query, because listers have their own
+/// deadline and thread pool.
 pub trait TopicLister: Sized + Send + 'static {
-    /// Its configuration; `()` if it has none.
+    /// The configuration type. Use `()` if the lister has no settings.
     type Config: Config;
 
-    /// The name that it is chosen by: letters, digits and `._-`, as `com.example.TenantLister`.
+    /// The class name by which the lister is selected, such as `com.example.TenantLister`. It can contain
+    /// letters, digits and `._-`.
     const CLASS: &'static str;
 
-    /// Makes an instance.
+    /// Creates an instance from a configuration.
     ///
     /// # Errors
-    /// When it cannot work with this configuration: the sentence is shown to whoever set it.
+    /// Return an error to reject the configuration. Its message is shown to the operator who set the
+    /// configuration.
     fn new(config: Self::Config) -> Result<Self, Error>;
 
-    /// The topics that this client may see; there may be none.
+    /// Returns the set of topics that the requesting client may see, which can be empty.
     ///
     /// # Errors
-    /// When it cannot be answered. The client gets an error then, never a list: it would unsubscribe
-    /// from what is missing.
+    /// Return an error if the set cannot be determined. The client then receives an error instead of a list,
+    /// because it would unsubscribe from any topics that an incomplete list omits.
     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error>;
 }
 
-/// What a lister is asked.
+/// A client's request to list topics.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Request {
-    /// The namespace whose topics are asked for: `tenant/namespace`.
+    /// The namespace to list, as `tenant/namespace`.
     pub namespace: String,
-    /// The domains that are asked for.
+    /// The topic domains to list.
     pub mode: Mode,
-    /// What the client says of itself; may be empty.
+    /// The properties that the client sent. They are untrusted and can be empty.
     pub properties: BTreeMap<String, String>,
 }
 
-/// Which domains a listing covers.
+/// The topic domains that a listing covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Mode {
@@ -81,18 +85,19 @@ pub enum Mode {
     Persistent,
     /// `non-persistent://` only.
     NonPersistent,
-    /// Both.
+    /// Both persistent and non-persistent topics.
     All,
 }
 
 impl Request {
-    // Keys that a later minor adds are not read, and disturb nobody.
+    // Unknown keys are ignored, so a later minor version can add some.
     pub(crate) fn parse(json: &str) -> Result<Self, Error> {
         Ok(serde_json::from_str(json)?)
     }
 }
 
-/// The host's side of an answer, in either form. Sets are handles; names are separated by line feeds.
+/// The host's topic set operations, implemented for both native libraries and components. Sets are handles,
+/// and names are separated by line feeds.
 pub(crate) trait Host {
     fn all(&self) -> u32;
     fn with_property(&self, key: &str, value: &str) -> u32;
@@ -105,14 +110,15 @@ pub(crate) trait Host {
     fn forget(&self, set: u32);
 }
 
-/// The topics of a request's namespace and mode, as one snapshot.
+/// A snapshot of the topics in the request's namespace and mode, from which a lister builds [`Set`]s.
 pub struct Topics<'a> {
     host: &'a dyn Host,
 }
 
-/// A set of topics: a handle of the host's. Combining two costs microseconds, whatever their size.
+/// A handle to a set of topics that the host holds. Combining two sets takes microseconds, regardless of
+/// their size.
 ///
-/// Base topics are the unit: the partitions of a topic follow it.
+/// A set contains base topics. A partitioned topic's partitions are included with it.
 pub struct Set<'a> {
     host: &'a dyn Host,
     handle: u32,
@@ -123,33 +129,36 @@ impl<'a> Topics<'a> {
         Self { host }
     }
 
-    /// All of them.
+    /// Returns all topics in the snapshot.
     pub fn all(&self) -> Set<'a> {
         self.set(self.host.all())
     }
 
-    /// Those that have this property with this value.
+    /// Returns the topics whose property `key` equals `value`.
     pub fn with_property(&self, key: &str, value: &str) -> Set<'a> {
         self.set(self.host.with_property(key, value))
     }
 
-    /// Those whose whole name, without its domain, matches a regular expression. A set from a literal
-    /// prefix and `.*` costs nothing; others are compared name by name. No part of it may come from a client.
+    /// Returns the topics whose entire name, without the domain, matches a regular expression. A literal
+    /// prefix followed by `.*` needs no scan; other patterns are tested against each name.
+    ///
+    /// Never build the pattern from client input.
     ///
     /// # Errors
-    /// When it is no regular expression.
+    /// Fails if the pattern is not a valid regular expression.
     pub fn matching(&self, pattern: &str) -> Result<Set<'a>, Error> {
         Ok(self.set(self.host.matching(pattern)?))
     }
 
-    /// A set of names of the lister's own: full names, `persistent://tenant/namespace/topic`. They need
-    /// not be topics of the snapshot; foreign ones are dropped from the answer.
+    /// Returns a set of the given full topic names (`persistent://tenant/namespace/topic`). The topics do not
+    /// have to be in the snapshot. The host drops names outside the request's namespace and mode from the
+    /// listing.
     ///
     /// # Errors
-    /// When there are more than the host takes, or a name holds a line feed.
+    /// Fails if the number of names exceeds the host's limit or a name contains a line feed.
     pub fn named<N: AsRef<str>>(&self, names: &[N]) -> Result<Set<'a>, Error> {
         if let Some(bad) = names.iter().find(|n| n.as_ref().contains('\n')) {
-            return Err(Error::new(format_args!("{:?} is no topic: it holds a line feed", bad.as_ref())));
+            return Err(Error::new(format_args!("invalid topic name {:?}: it contains a line feed", bad.as_ref())));
         }
         let mut joined = String::new();
         for (i, name) in names.iter().enumerate() {
@@ -167,41 +176,41 @@ impl<'a> Topics<'a> {
 }
 
 impl Set<'_> {
-    /// Topics in both sets.
+    /// Returns the intersection: the topics that are in both sets.
     ///
     /// # Errors
-    /// When the host holds too many sets of this answer already.
+    /// Fails if the call has reached the host's limit on the number of sets.
     pub fn intersect(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.intersect(self.handle, other.handle)? })
     }
 
-    /// Topics in either set.
+    /// Returns the union: the topics that are in either set.
     ///
     /// # Errors
-    /// As [`intersect`](Self::intersect).
+    /// Same as [`intersect`](Self::intersect).
     pub fn unite(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.unite(self.handle, other.handle)? })
     }
 
-    /// Topics in this set and not in the other.
+    /// Returns the difference: the topics that are in this set but not in `other`.
     ///
     /// # Errors
-    /// As [`intersect`](Self::intersect).
+    /// Same as [`intersect`](Self::intersect).
     pub fn without(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.without(self.handle, other.handle)? })
     }
 
-    /// Its full names, in order: at most `limit` from the `start`th on. Reading names costs what sets
-    /// save, so it is for small sets.
+    /// Returns up to `limit` full topic names in order, starting at index `start`. This materializes the
+    /// names, so use it only on small sets.
     pub fn names(&self, start: u32, limit: u32) -> Vec<String> {
         let joined = self.host.names(self.handle, start, limit);
         if joined.is_empty() { Vec::new() } else { joined.split('\n').map(str::to_owned).collect() }
     }
 
-    /// The handle, which is no longer ours.
+    /// Gives up ownership of the handle without releasing the set.
     pub(crate) fn into_handle(self) -> u32 {
         let handle = self.handle;
-        // Its drop would have the host forget the set.
+        // Dropping `self` would release the set in the host.
         let _kept = std::mem::ManuallyDrop::new(self);
         handle
     }

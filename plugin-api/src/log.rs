@@ -1,23 +1,24 @@
-//! Lines for the host's log, under the extension's class name.
+//! Logging for extensions. Lines go to the host's log under the extension's class name.
 //!
-//! Before the host has introduced itself (in a unit test of an extension, say) they go nowhere.
+//! They are discarded until the host has initialized the extension, for example in the extension's unit
+//! tests.
 
-/// Something a developer wants to see.
+/// Logs at debug level, for details that help a developer.
 pub fn debug(text: &str) {
     write(1, text);
 }
 
-/// A change of state.
+/// Logs at info level, for a change of state.
 pub fn info(text: &str) {
     write(2, text);
 }
 
-/// The extension coped.
+/// Logs at warn level, for a problem that the extension has handled.
 pub fn warn(text: &str) {
     write(3, text);
 }
 
-/// A person must act.
+/// Logs at error level, for a problem that requires an operator's action.
 pub fn error(text: &str) {
     write(4, text);
 }

@@ -1,4 +1,4 @@
-//! One message, as a filter sees it: what was declared, and nothing else.
+//! The filter's view of one message, limited to the fields that the filter declared.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -11,16 +11,16 @@ use crate::component::Row;
 #[cfg(not(target_family = "wasm"))]
 use crate::native::Row;
 
-/// A message that is judged. It borrows from the broker's own bytes.
+/// A message that is being evaluated. It borrows its data from the broker.
 ///
-/// Only fields that the filter has declared can be read; asking for another is a mistake in the filter,
-/// not a property of the message, and panics with a sentence that says what to add.
+/// Only the fields that the filter declared can be read. Reading any other field is a bug in the filter, and
+/// panics with a message that names the field to declare.
 pub struct Message<'a> {
     row: Row<'a>,
-    /// What the filter declares in a constant. Apart from `reads`, which holds it too, so that the
-    /// compiler finds slots by name: there is one call of `judge`, which it then puts in place.
+    /// The fields declared in `READS`. `reads` contains them too, but a separate constant lets the compiler
+    /// resolve slots by name when it inlines the single call to `judge`.
     declared: &'static Fields,
-    /// All that it reads.
+    /// All fields that the filter reads.
     reads: &'a Fields,
 }
 
@@ -30,24 +30,26 @@ impl<'a> Message<'a> {
         Self { row, declared, reads }
     }
 
-    /// A property that the producer set; `None` if it has not.
+    /// Returns a message property, or `None` if the producer did not set it.
     ///
     /// # Panics
-    /// When it is not among the fields that the filter [reads](crate::MessageFilter::READS).
+    /// Panics if the property is not declared in [`READS`](crate::MessageFilter::READS) or
+    /// [`reads`](crate::MessageFilter::reads).
     #[inline(always)]
     pub fn property(&self, name: &str) -> Option<&'a str> {
         self.row.text(self.named(Named::Property, name))
     }
 
-    /// A property, parsed; `None` if it is missing or is not one.
+    /// Returns a message property parsed as `T`, or `None` if it is missing or does not parse.
     ///
     /// # Panics
-    /// As [`property`](Self::property).
+    /// Same as [`property`](Self::property).
     #[inline(always)]
     pub fn property_as<T: FromStr>(&self, name: &str) -> Option<T> {
-        // Text that does not parse is the producer's doing: no value, rather than an error.
+        // Unparsable text comes from the producer, so it counts as a missing value instead of a filter error.
         let text = self.property(name)?;
-        // Most numbers that one filters by are short, and of a known length they are read without a loop.
+        // Most numbers that filters compare are short, and a known length lets the compiler parse them
+        // without a loop.
         match text.as_bytes() {
             [b'0'..=b'9'] => text[..1].parse().ok(),
             [b'0'..=b'9', b'0'..=b'9'] => text[..2].parse().ok(),
@@ -55,87 +57,89 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// A property that is read as a number; `None` if it is missing or is none: digits, with a sign if need be,
-    /// of 64 bits.
+    /// Returns a message property as an integer that the host has parsed. Returns `None` if the property is
+    /// missing or is not a decimal 64-bit integer with an optional sign.
     ///
     /// # Panics
-    /// When it is not among the [numbers](Fields::number) that the filter reads.
+    /// Panics if the property is not declared as a [number](Fields::number).
     #[inline(always)]
     pub fn number(&self, name: &str) -> Option<i64> {
         self.row.number(self.named(Named::Number, name))
     }
 
-    /// The partition key; `None` if the message has none.
+    /// Returns the partition key, or `None` if the message has none.
     ///
     /// # Panics
-    /// When [`Field::Key`] is not declared.
+    /// Panics if [`Field::Key`] is not declared.
     #[inline(always)]
     pub fn key(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Key))
     }
 
-    /// The ordering key; `None` if the message has none.
+    /// Returns the ordering key, or `None` if the message has none.
     ///
     /// # Panics
-    /// When [`Field::OrderingKey`] is not declared.
+    /// Panics if [`Field::OrderingKey`] is not declared.
     #[inline(always)]
     pub fn ordering_key(&self) -> Option<&'a [u8]> {
         self.row.bytes(self.place(Field::OrderingKey))
     }
 
-    /// The full name of its topic.
+    /// Returns the full topic name.
     ///
     /// # Panics
-    /// When [`Field::Topic`] is not declared.
+    /// Panics if [`Field::Topic`] is not declared.
     #[inline(always)]
     pub fn topic(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Topic))
     }
 
-    /// The name of its producer.
+    /// Returns the producer name.
     ///
     /// # Panics
-    /// When [`Field::Producer`] is not declared.
+    /// Panics if [`Field::Producer`] is not declared.
     #[inline(always)]
     pub fn producer(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Producer))
     }
 
-    /// When it was published, in milliseconds since 1970.
+    /// Returns the publish time, in milliseconds since the Unix epoch.
     ///
     /// # Panics
-    /// When [`Field::PublishTime`] is not declared.
+    /// Panics if [`Field::PublishTime`] is not declared.
     #[inline(always)]
     pub fn publish_time(&self) -> Option<i64> {
         self.row.number(self.place(Field::PublishTime))
     }
 
-    /// The event time that the producer set, in milliseconds since 1970; `None` if it set none.
+    /// Returns the event time in milliseconds since the Unix epoch, or `None` if the producer did not set it.
     ///
     /// # Panics
-    /// When [`Field::EventTime`] is not declared.
+    /// Panics if [`Field::EventTime`] is not declared.
     #[inline(always)]
     pub fn event_time(&self) -> Option<i64> {
         self.row.number(self.place(Field::EventTime))
     }
 
-    /// The producer's sequence id.
+    /// Returns the producer's sequence id.
     ///
     /// # Panics
-    /// When [`Field::SequenceId`] is not declared.
+    /// Panics if [`Field::SequenceId`] is not declared.
     #[inline(always)]
     pub fn sequence_id(&self) -> Option<i64> {
         self.row.number(self.place(Field::SequenceId))
     }
 
-    /// What the producer sent, decompressed. Free for a native library; a component copies a payload
-    /// that is too large to be carried along, so ask for it only where the rest has not decided.
+    /// Returns the decompressed payload.
+    ///
+    /// A native library borrows it without copying. A component has to fetch and copy any payload that is too
+    /// large to be included in the batch, so call this only if the other fields do not decide the verdict.
     ///
     /// # Errors
-    /// When the host does not give it.
+    /// Fails if the host cannot provide the payload.
     ///
     /// # Panics
-    /// When [`Field::Payload`] is not declared.
+    /// Panics if [`Field::Payload`] is not declared.
     #[inline(always)]
     pub fn payload(&self) -> Result<Cow<'a, [u8]>, Error> {
         match self.row.bytes(self.place(Field::Payload)) {
@@ -144,47 +148,47 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// The name of the subscription that it is judged for.
+    /// Returns the name of the subscription that the message is evaluated for.
     ///
     /// # Panics
-    /// When [`Field::Subscription`] is not declared.
+    /// Panics if [`Field::Subscription`] is not declared.
     #[inline(always)]
     pub fn subscription(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Subscription))
     }
 
-    /// A property of that subscription; `None` if it has none of this name.
+    /// Returns a property of the subscription, or `None` if it is not set.
     ///
     /// # Panics
-    /// When this [`Field::SubscriptionProperty`] is not declared.
+    /// Panics if no [`Field::SubscriptionProperty`] with this name is declared.
     #[inline(always)]
     pub fn subscription_property(&self, name: &str) -> Option<&'a str> {
         self.row.text(self.named(Named::SubscriptionProperty, name))
     }
 
-    /// The name of the consumer that it is offered to; `None` where there is none, as when somebody asks what would become
-    /// of a backlog.
+    /// Returns the name of the consumer that would receive the message, or `None` if there is no consumer, as
+    /// in a backlog analysis.
     ///
     /// # Panics
-    /// When [`Field::Consumer`] is not declared.
+    /// Panics if [`Field::Consumer`] is not declared.
     #[inline(always)]
     pub fn consumer(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Consumer))
     }
 
-    /// A property that this consumer has told of itself; `None` if it has told none of this name.
+    /// Returns a metadata property of the consumer, or `None` if it is not set.
     ///
     /// # Panics
-    /// When this [`Field::ConsumerProperty`] is not declared.
+    /// Panics if no [`Field::ConsumerProperty`] with this name is declared.
     #[inline(always)]
     pub fn consumer_property(&self, name: &str) -> Option<&'a str> {
         self.row.text(self.named(Named::ConsumerProperty, name))
     }
 
-    /// How often a consumer has had it and asked for it again.
+    /// Returns the number of times that a consumer has received the message and requested redelivery.
     ///
     /// # Panics
-    /// When [`Field::RedeliveryCount`] is not declared.
+    /// Panics if [`Field::RedeliveryCount`] is not declared.
     #[inline(always)]
     pub fn redelivery_count(&self) -> Option<i64> {
         self.row.number(self.place(Field::RedeliveryCount))
@@ -207,7 +211,8 @@ impl<'a> Message<'a> {
         }
     }
 
-    // What only the configuration names. Not inlined: these would swell every look-up of a constant.
+    // Lookups of fields that the configuration added. They are not inlined, because they would bloat every
+    // lookup of a declared field.
     #[inline(never)]
     fn added_by_name(&self, named: Named, name: &str) -> Place {
         let slot = self.reads.slot_of_named(named, name);
@@ -221,7 +226,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Apart, so that the loop over messages stays small.
+/// Parses `text` out of line, to keep the loop over messages small.
 #[inline(never)]
 fn parsed<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()

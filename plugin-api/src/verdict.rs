@@ -1,40 +1,43 @@
-//! What a filter can say of a message.
+//! Filter verdicts and the extension error type.
 
 use std::fmt;
 use std::time::Duration;
 
-/// What a filter says of one message.
+/// A filter's decision on one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may be delivered.
+    /// Deliver the message, unless another filter in the chain decides otherwise.
     Accept,
-    /// It is acknowledged for this subscription, for good.
+    /// Filter the message out. It is acknowledged permanently for this subscription without being delivered.
     Reject,
-    /// It is to be judged again after this delay: in milliseconds, at most 49 days.
+    /// Evaluate the message again after this delay. The delay has millisecond resolution and is capped at 49
+    /// days.
     Reschedule(Duration),
 }
 
 impl Verdict {
-    /// Accept if so, else reject.
+    /// Returns [`Accept`](Self::Accept) if the condition is true, and [`Reject`](Self::Reject) otherwise.
     #[inline(always)]
     pub const fn accept_if(so: bool) -> Self {
         if so { Self::Accept } else { Self::Reject }
     }
 }
 
-/// Why an extension could not do what it was asked: one sentence for a person.
+/// An extension's error, with a human-readable message.
 ///
-/// An error is neither a reject nor an empty listing: what happens then is the binding's policy. `?`
-/// makes one of any [`std::error::Error`].
+/// An error is neither a rejection nor an empty listing. For a filter, the binding's failure policy decides
+/// what happens to the message; for a lister, the client receives an error.
+///
+/// The `?` operator converts any [`std::error::Error`] to this type.
 pub struct Error(String);
 
 impl Error {
-    /// An error with this sentence.
+    /// Creates an error with the given message.
     pub fn new(sentence: impl fmt::Display) -> Self {
         Self(sentence.to_string())
     }
 
-    /// The sentence.
+    /// Returns the error message.
     pub fn sentence(&self) -> &str {
         &self.0
     }
@@ -62,13 +65,14 @@ impl fmt::Display for Error {
     }
 }
 
-/// A verdict as both forms pass it on: the byte of the contract, and a delay in milliseconds.
+/// Encodes a verdict for both ABIs as the contract's verdict byte and a delay in milliseconds. Logs the
+/// message of an error.
 #[inline(always)]
 pub(crate) fn encode(verdict: Result<Verdict, Error>) -> (u8, u32) {
     match verdict {
         Ok(Verdict::Accept) => (0, 0),
         Ok(Verdict::Reject) => (1, 0),
-        // A delay beyond 49 days is cut to that; it is nothing that a broker keeps.
+        // Cap the delay at `u32::MAX` milliseconds, about 49 days. A broker would not keep a longer one.
         Ok(Verdict::Reschedule(delay)) => (2, u32::try_from(delay.as_millis()).unwrap_or(u32::MAX)),
         Err(error) => {
             crate::log::warn(error.sentence());

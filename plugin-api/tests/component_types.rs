@@ -1,8 +1,9 @@
-//! The component types that `export!` puts into a component are those of `wit/weir.wit`.
+//! Checks that the component types embedded by `export!` match `wit/weir.wit`.
 //!
-//! They are files, since an author's build must need no tool but cargo. `WEIR_BLESS=1` writes them anew.
+//! They are checked-in files, so that building an extension needs no tool other than cargo. Run with
+//! `WEIR_BLESS=1` to regenerate them.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests, which panic as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::path::Path;
 
@@ -11,13 +12,13 @@ use wit_parser::Resolve;
 
 const WIT: &str = include_str!("../../wit/weir.wit");
 
-/// The minor that only tests know: one function more, on an interface that guests import.
+/// Returns the WIT of the test-only next minor version, which adds one function to an imported interface.
 fn next_minor() -> String {
     let wit = WIT.replace("@1.0.0", "@1.1.0");
     let host = "interface host {\n";
     assert!(
         wit.contains(host) && wit.contains("package weir:extension@1.1.0"),
-        "weir.wit has changed its shape"
+        "weir.wit no longer contains the text that this test patches"
     );
     wit.replace(
         host,
@@ -37,20 +38,20 @@ fn check(wit: &str, world: &str, file: &str) {
         std::fs::write(&path, &encoded).unwrap();
     }
     let held = std::fs::read(&path).unwrap();
-    assert!(held == encoded, "{file} is not what wit/ says: run the test with WEIR_BLESS=1");
+    assert!(held == encoded, "{file} does not match wit/weir.wit; run the test with WEIR_BLESS=1 to regenerate it");
 }
 
 #[test]
-fn of_a_filter() {
+fn filter_type_matches_the_wit() {
     check(WIT, "filter-guest", "filter-guest.bin");
 }
 
 #[test]
-fn of_a_lister() {
+fn lister_type_matches_the_wit() {
     check(WIT, "lister-guest", "lister-guest.bin");
 }
 
 #[test]
-fn of_a_filter_of_the_next_minor() {
+fn next_minor_filter_type_matches_the_wit() {
     check(&next_minor(), "filter-guest", "next-filter-guest.bin");
 }

@@ -1,6 +1,6 @@
-//! What `#[derive(Config)]` makes: a reader, and a schema that says the same.
+//! Tests that `#[derive(Config)]` generates a parser and a matching schema.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests, which panic as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ fn refused(json: &str, because: &str) {
 }
 
 #[test]
-fn the_schema_says_what_is_read() {
+fn schema_describes_the_fields() {
     let rule = json!({
         "type": "object", "additionalProperties": false, "description": "A rule.",
         "properties": { "property": {"type": "string"}, "required": {"type": "boolean", "default": true} },
@@ -83,7 +83,7 @@ fn the_schema_says_what_is_read() {
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
+fn omitted_fields_use_their_defaults() {
     let late = Late::parse(r#"{"minutes": 60}"#).unwrap();
     let expected = Late {
         minutes: 60,
@@ -98,7 +98,7 @@ fn what_is_left_out_has_its_default() {
 }
 
 #[test]
-fn what_is_given_is_read() {
+fn given_fields_are_parsed() {
     let late = Late::parse(
         r#"{"minutes": 1, "carrier": "DL", "rules": [{"property": "tenant"}], "limits": {"ORD": 0.5}, "action": "drop"}"#,
     )
@@ -110,7 +110,7 @@ fn what_is_given_is_read() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_by_name() {
+fn invalid_fields_are_rejected_by_name() {
     refused("{}", "missing field `minutes`");
     refused(r#"{"minutes": 60, "hours": 1}"#, "unknown field `hours`");
     refused(r#"{"minutes": "60"}"#, "invalid type: string");
@@ -121,7 +121,7 @@ fn what_does_not_fit_is_refused_by_name() {
 }
 
 #[test]
-fn no_configuration_is_an_empty_object() {
+fn empty_configuration_accepts_only_an_empty_object() {
     for schema in [schema::<()>(), schema::<Nothing>()] {
         assert_eq!((&schema["type"], &schema["additionalProperties"]), (&json!("object"), &json!(false)));
     }

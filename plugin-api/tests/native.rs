@@ -1,6 +1,6 @@
-//! The library's side of the native contract, called as the host calls it.
+//! Tests of the extension's side of the native ABI, called in the same way as by the host.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests, which panic as tests do")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 #![cfg(not(target_family = "wasm"))]
 
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use weir_plugin_api::{
     Config, Error, Field, Fields, Message, MessageFilter, Request, Set, TopicLister, Topics, Verdict,
 };
 
-/// Does what the property `do` says.
+/// Filter whose behaviour is selected by the property `do`.
 #[derive(Config)]
 struct Told {
     #[config(default)]
@@ -65,7 +65,7 @@ impl Drop for Told {
     }
 }
 
-/// Every payload is `yes`, but for row 1, which has none to give.
+/// Payload source that returns `yes` for every row except row 1, for which it fails.
 struct Held;
 
 impl Payloads for Held {
@@ -79,7 +79,7 @@ fn made(config: &str) -> Result<native::FilterBox, Failure> {
     native::filter::<Told>(config.into()).into_result()
 }
 
-/// Judges `rows` of a view that has these columns.
+/// Evaluates `rows` of a view with the given columns.
 fn judged(
     filter: &mut native::FilterBox,
     columns: &[&[Slot<'_>]],
@@ -91,7 +91,7 @@ fn judged(
     panicked.into_option().map(RString::into_string)
 }
 
-/// Judges the last of three rows.
+/// Evaluates the last of three rows and checks its verdict.
 #[track_caller]
 fn check(told: &str, event_time: Option<i64>, expected: u64) {
     let event_time = event_time.map_or(Slot::MISSING, Slot::number);
@@ -104,7 +104,7 @@ fn check(told: &str, event_time: Option<i64>, expected: u64) {
 }
 
 #[test]
-fn a_verdict_is_a_word() {
+fn verdicts_are_encoded_as_words() {
     check("late", Some(6), 0);
     check("late", Some(5), 1);
     check("late", None, 1);
@@ -115,7 +115,7 @@ fn a_verdict_is_a_word() {
 }
 
 #[test]
-fn only_the_rows_asked_for_are_judged_in_their_order() {
+fn only_requested_rows_are_evaluated_in_order() {
     let told = [Slot::text("later"), Slot::MISSING, Slot::text("?")];
     let mut verdicts = [9; 2];
     let columns: [&[_]; 3] = [&told, &[Slot::MISSING; 3], &[Slot::MISSING; 3]];
@@ -124,15 +124,15 @@ fn only_the_rows_asked_for_are_judged_in_their_order() {
 }
 
 #[test]
-fn a_payload_that_is_not_in_the_view_is_asked_for() {
+fn payload_missing_from_the_view_is_fetched() {
     let columns: [&[_]; 3] = [&[Slot::text("payload"); 3], &[Slot::MISSING; 3], &[Slot::MISSING; 3]];
     let mut verdicts = [9; 2];
     assert_eq!(judged(&mut made("{}").unwrap(), &columns, &[1, 2], &mut verdicts), None);
-    assert_eq!(verdicts, [3, 0], "row 1 has no payload to give");
+    assert_eq!(verdicts, [3, 0], "fetching the payload of row 1 must fail");
 }
 
 #[test]
-fn a_property_that_the_configuration_names_is_read() {
+fn configured_property_is_read() {
     let mut filter = made(r#"{"property": "p"}"#).unwrap();
     let reads = r#"[{"property":"do"},{"field":"event-time"},{"field":"payload"},{"property":"p"}]"#;
     assert_eq!(filter.reads(), reads);
@@ -144,7 +144,7 @@ fn a_property_that_the_configuration_names_is_read() {
 }
 
 #[test]
-fn a_panic_is_caught_with_its_text_and_place() {
+fn panic_is_caught_with_its_message_and_location() {
     for (told, says) in [("panic", "in judge"), ("undeclared", "Field::Key is not among the fields")] {
         let columns: [&[_]; 3] = [&[Slot::text(told)], &[Slot::MISSING], &[Slot::MISSING]];
         let text = judged(&mut made("{}").unwrap(), &columns, &[0], &mut [0]).unwrap();
@@ -153,7 +153,7 @@ fn a_panic_is_caught_with_its_text_and_place() {
 }
 
 #[test]
-fn a_configuration_can_be_refused_and_broken() {
+fn configuration_errors_and_panics_are_reported() {
     let error = |config| made(config).map(drop).unwrap_err();
     assert_eq!(error(r#"{"property": "error"}"#), Failure::Error("refused".into()));
     assert!(matches!(error("{"), Failure::Error(text) if text.contains("EOF")));
@@ -161,19 +161,19 @@ fn a_configuration_can_be_refused_and_broken() {
 }
 
 #[test]
-fn a_panic_in_drop_stays_inside() {
+fn panic_in_drop_is_caught() {
     drop(made(r#"{"panic_in_drop": true}"#).unwrap());
 }
 
 #[test]
-#[should_panic(expected = "not among the 3 of the batch")]
-fn a_row_that_is_not_there_is_the_hosts_fault() {
+#[should_panic(expected = "out of range for a batch of 3 rows")]
+fn out_of_range_row_panics_in_the_host() {
     let slots = [Slot::MISSING; 3];
     Batch::new(&[RSlice::from_slice(&slots)], &[0, 3], &Held);
 }
 
 #[test]
-fn a_library_says_what_it_is() {
+fn describe_returns_the_extensions_metadata() {
     let text = native::describe_filter::<Told>("0.3.0", "1.0");
     let read: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!(read["class"], "test.Told");
@@ -183,7 +183,7 @@ fn a_library_says_what_it_is() {
     assert!(native::no_lister("{}".into()).is_err());
 }
 
-/// Sees what has `key=value`, but for the topics of its own.
+/// Lister that returns the topics with `key=value`, minus two fixed topics.
 struct Seen;
 
 impl TopicLister for Seen {
@@ -205,7 +205,7 @@ impl TopicLister for Seen {
     }
 }
 
-/// Hands out handles and notes what was done.
+/// Mock topic sets that record each operation and return a new handle for it.
 #[derive(Default)]
 struct Noted(RefCell<Vec<String>>);
 
@@ -257,7 +257,7 @@ fn answer(key: &str, noted: &Noted) -> Result<u32, Failure> {
 }
 
 #[test]
-fn a_lister_answers_with_a_set_and_lets_go_of_the_others() {
+fn lister_returns_one_set_and_releases_the_others() {
     let noted = Noted::default();
     assert_eq!(answer("team", &noted), Ok(4));
     let expected = [
@@ -272,7 +272,7 @@ fn a_lister_answers_with_a_set_and_lets_go_of_the_others() {
 }
 
 #[test]
-fn a_lister_that_panics_is_caught() {
+fn lister_panic_is_caught() {
     let failure = answer("panic", &Noted::default()).unwrap_err();
     assert!(matches!(failure, Failure::Panic(text) if text.contains("in answer")));
 }

@@ -1,4 +1,4 @@
-//! What the author wrote: the parts of it that a configuration is made of.
+//! The parsed input of `#[derive(Config)]`.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -12,7 +12,7 @@ pub(crate) struct Model {
     pub(crate) shape: Shape,
 }
 
-/// Which kind of type.
+/// The kind of type, with its fields or variants.
 pub(crate) enum Shape {
     Struct(Vec<Field>),
     Enum(Vec<Variant>),
@@ -31,24 +31,24 @@ pub(crate) struct Variant {
     pub(crate) name: Ident,
 }
 
-/// What a field is when it is left out.
+/// The value of an omitted field.
 pub(crate) enum Default {
-    /// What its type has for that.
+    /// The type's `Default` value.
     OfType,
-    /// This.
+    /// An explicit expression.
     Value(Expr),
 }
 
 impl Model {
     pub(crate) fn read(input: &DeriveInput) -> Result<Self> {
         if let Some(parameter) = input.generics.params.first() {
-            return Err(Error::new_spanned(parameter, "a configuration has no generic parameters"));
+            return Err(Error::new_spanned(parameter, "`Config` cannot be derived for a generic type"));
         }
         let shape = match &input.data {
             Data::Struct(data) => Shape::Struct(read_fields(&data.fields)?),
             Data::Enum(data) => Shape::Enum(data.variants.iter().map(read_variant).collect::<Result<_>>()?),
             Data::Union(data) => {
-                return Err(Error::new_spanned(data.union_token, "a configuration is a struct"));
+                return Err(Error::new_spanned(data.union_token, "`Config` cannot be derived for a union; use a struct"));
             }
         };
         Ok(Self { name: input.ident.clone(), doc: read_doc(&input.attrs), shape })
@@ -60,7 +60,7 @@ fn read_fields(fields: &Fields) -> Result<Vec<Field>> {
         Fields::Named(named) => named.named.iter().map(read_field).collect(),
         Fields::Unit => Ok(Vec::new()),
         Fields::Unnamed(unnamed) => {
-            Err(Error::new_spanned(unnamed, "a configuration has named fields: they are its keys"))
+            Err(Error::new_spanned(unnamed, "`Config` requires named fields, which become the JSON keys"))
         }
     }
 }
@@ -80,18 +80,18 @@ fn read_field(field: &syn::Field) -> Result<Field> {
             Ok(())
         })?;
     }
-    let name = field.ident.clone().expect("named, as its caller has seen");
+    let name = field.ident.clone().expect("the caller passes only named fields");
     Ok(Field { name, ty: field.ty.clone(), doc: read_doc(&field.attrs), default })
 }
 
 fn read_variant(variant: &syn::Variant) -> Result<Variant> {
     if !matches!(variant.fields, Fields::Unit) {
-        return Err(Error::new_spanned(&variant.fields, "a variant of a configuration has no values"));
+        return Err(Error::new_spanned(&variant.fields, "`Config` supports only unit variants"));
     }
     Ok(Variant { name: variant.ident.clone() })
 }
 
-/// The doc comment, as one paragraph.
+/// Returns the doc comment, joined into one paragraph.
 fn read_doc(attributes: &[Attribute]) -> Option<String> {
     let lines = attributes.iter().filter_map(|attribute| match &attribute.meta {
         Meta::NameValue(pair) if pair.path.is_ident("doc") => match &pair.value {
@@ -105,24 +105,24 @@ fn read_doc(attributes: &[Attribute]) -> Option<String> {
 }
 
 impl Field {
-    /// The key in the JSON object.
+    /// Returns the field's JSON key.
     pub(crate) fn key(&self) -> String {
         self.name.to_string().trim_start_matches("r#").to_owned()
     }
 
-    /// Whether it may be left out without a default.
+    /// Returns whether the field is an `Option`, which can be omitted without a default.
     pub(crate) fn is_option(&self) -> bool {
         argument_of(&self.ty, &["Option"]).is_some()
     }
 
-    /// The function that gives its default.
+    /// Returns the name of the generated function that supplies the default.
     pub(crate) fn default_function(&self) -> Ident {
         format_ident!("default_{}", self.key())
     }
 }
 
 impl Variant {
-    /// Its name in JSON, as serde makes it.
+    /// Returns the variant's JSON name, in serde's kebab case.
     pub(crate) fn spelled(&self) -> String {
         let mut spelled = String::new();
         for c in self.name.to_string().chars() {
@@ -136,11 +136,11 @@ impl Variant {
 }
 
 impl Default {
-    /// An expression of the field's type.
+    /// Returns the default as an expression of the field's type.
     pub(crate) fn value(&self) -> TokenStream {
         match self {
             Self::OfType => quote! { ::core::default::Default::default() },
-            // So that `default = "x"` does for a `String`.
+            // Convert, so that `default = "x"` works for a `String`.
             Self::Value(Expr::Lit(ExprLit { lit: Lit::Str(text), .. })) => {
                 quote! { ::core::convert::Into::into(#text) }
             }
@@ -149,7 +149,7 @@ impl Default {
     }
 }
 
-/// The last type argument of a type that is named one of `names`: `T` of `Option<T>`.
+/// Returns the last type argument of `ty` if its name is in `names`, such as `T` for `Option<T>`.
 pub(crate) fn argument_of<'t>(ty: &'t Type, names: &[&str]) -> Option<&'t Type> {
     let Type::Path(path) = ty else { return None };
     let last = path.path.segments.last()?;

@@ -1,4 +1,5 @@
-//! The JSON Schema of a type, as an expression: constants of other types, joined with text.
+//! Generates a type's JSON Schema as a constant expression that joins literal text with the schema constants
+//! of other types.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
@@ -6,7 +7,7 @@ use syn::{Expr, ExprLit, Lit, Type};
 
 use crate::model::{Default, Field, Model, Shape, argument_of};
 
-/// Text, and constants that only the compiler knows.
+/// The parts of a schema: literal text, and constants whose values only the compiler knows.
 struct Parts(Vec<TokenStream>);
 
 impl Parts {
@@ -18,7 +19,7 @@ impl Parts {
         self.text(&json_string(text));
     }
 
-    /// The schema of a type, but for the brace that closes it.
+    /// Appends a type's schema without its closing brace.
     fn open(&mut self, ty: &Type) {
         if let Some(item) = argument_of(ty, &["Option"]) {
             self.open(item);
@@ -53,7 +54,7 @@ impl Parts {
     }
 }
 
-/// The schema of a type, as a constant expression of type `&'static str`.
+/// Returns a type's schema as a constant expression of type `&'static str`.
 pub(crate) fn of(model: &Model) -> TokenStream {
     let mut parts = Parts(Vec::new());
     match &model.shape {
@@ -88,7 +89,7 @@ pub(crate) fn of(model: &Model) -> TokenStream {
     }}
 }
 
-/// A default as JSON, if it is written as a literal; others are not known here.
+/// Returns a default as JSON if it is a literal. A macro cannot evaluate other expressions.
 fn literal(default: &Default) -> Option<String> {
     let Default::Value(value) = default else { return None };
     match value {

@@ -1,10 +1,10 @@
-//! Where the host puts what it passes in: a block that is used again for every call.
+//! Bump allocator for the data that the host passes in. Its block is reused for every call.
 //!
-//! The canonical ABI has the host allocate through `cabi_realloc`. An allocator would cost as much as
-//! judging a few messages; here an allocation moves a mark, and the end of a call moves it back.
+//! The canonical ABI makes the host allocate through `cabi_realloc`. A general allocator would cost as much
+//! as evaluating several messages. Here, an allocation advances an offset and the end of a call resets it.
 //!
-//! The block grows to the next power of two above the largest call so far, and stays that large: an
-//! instance's memory never shrinks anyway. What a call outgrew is given back when it ends.
+//! The block grows to the next power of two above the largest call so far and never shrinks, since an
+//! instance's memory cannot shrink anyway. Blocks that a call has outgrown are freed when it ends.
 
 use std::alloc::{Layout, alloc, dealloc};
 
@@ -17,23 +17,23 @@ struct Arena {
     block: *mut u8,
     size: usize,
     used: usize,
-    /// Blocks that the running call has filled.
+    /// Blocks that the current call has outgrown.
     full: Vec<(*mut u8, usize)>,
 }
 
 static ARENA: Global<Arena> =
     Global::new(Arena { block: std::ptr::null_mut(), size: 0, used: 0, full: Vec::new() });
 
-/// A place in the arena, to go back to.
+/// A position in the arena to rewind to.
 pub(super) struct Mark {
     block: *mut u8,
     used: usize,
 }
 
-/// Allocates for the host.
+/// Allocates memory on behalf of the host.
 ///
 /// # Safety
-/// Called by the canonical ABI only: `old` is null, or the last that was given.
+/// Only the canonical ABI may call this. `old` must be null or the most recent allocation.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn cabi_realloc(old: *mut u8, old_len: usize, align: usize, len: usize) -> *mut u8 {
     if len == 0 {
@@ -44,7 +44,7 @@ unsafe extern "C" fn cabi_realloc(old: *mut u8, old_len: usize, align: usize, le
     let at = arena.used.next_multiple_of(ALIGN);
     if old_len == 0 && at.checked_add(len).is_some_and(|end| end <= arena.size) {
         arena.used = at + len;
-        // SAFETY: within the block, as just compared.
+        // SAFETY: the range was just checked to be within the block.
         return unsafe { arena.block.add(at) };
     }
     // SAFETY: `old` holds `old_len` bytes.
@@ -62,10 +62,10 @@ impl Arena {
         // SAFETY: the size is not zero.
         let block = unsafe { alloc(layout) };
         if block.is_null() {
-            // The host counts a trap at its memory limit as that.
+            // The host reports a trap at the memory limit as a memory failure.
             core::arch::wasm32::unreachable()
         }
-        // SAFETY: the fresh block is longer than `len`.
+        // SAFETY: the new block holds at least `len` bytes.
         unsafe { std::ptr::copy_nonoverlapping(old, block, old_len.min(len)) };
         if self.size > 0 {
             self.full.push((self.block, self.size));
@@ -76,16 +76,16 @@ impl Arena {
 
     fn free_full(&mut self) {
         for (block, size) in self.full.drain(..) {
-            // SAFETY: it was allocated with this layout, in `grow`.
+            // SAFETY: `grow` allocated the block with this layout.
             unsafe { dealloc(block, Layout::from_size_align_unchecked(size, ALIGN)) };
         }
     }
 }
 
-/// Takes back everything that the host has put in.
+/// Frees all of the host's allocations.
 ///
 /// # Safety
-/// Nothing of it may be used any more.
+/// None of them may be used afterwards.
 #[inline(always)]
 pub(super) unsafe fn reset() {
     // SAFETY: as in `cabi_realloc`.
@@ -96,20 +96,20 @@ pub(super) unsafe fn reset() {
     }
 }
 
-/// The place that the next allocation gets.
+/// Returns the arena's current position.
 pub(super) fn mark() -> Mark {
     // SAFETY: as in `cabi_realloc`.
     let arena = unsafe { ARENA.get() };
     Mark { block: arena.block, used: arena.used }
 }
 
-/// Takes back what the host has put in since the mark.
+/// Frees the host's allocations since `mark`.
 ///
 /// # Safety
-/// Nothing of it may be used any more.
+/// None of them may be used afterwards.
 pub(super) unsafe fn rewind(mark: &Mark) {
     // SAFETY: as in `cabi_realloc`.
     let arena = unsafe { ARENA.get() };
-    // A block that is newer than the mark holds nothing older.
+    // A block that is newer than the mark holds only allocations made after it.
     arena.used = if arena.block == mark.block { mark.used } else { 0 };
 }

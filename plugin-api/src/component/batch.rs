@@ -1,19 +1,19 @@
-//! A batch as the host wrote it: columns in one block of bytes (`filter.judge` in `wit/weir.wit`).
+//! Reader for the columnar batch that the host passes to `filter.judge` (see `wit/weir.wit`).
 //!
-//! The host guarantees that offsets are in range and text is UTF-8, and a component can hurt nobody but
-//! itself: so nothing is checked here that the host has checked.
+//! The host guarantees that offsets are in range and text is UTF-8, and a component is sandboxed, so these
+//! checks are not repeated here.
 
 use std::ptr;
 
 use crate::field::{Field, Fields, Place};
 use crate::verdict::Error;
 
-/// The layout that this crate reads.
+/// The layout version that this crate reads.
 const LAYOUT: u16 = 1;
 const HEADER: usize = 16;
 const DESCRIPTOR: usize = 16;
 
-/// Types of columns. A bool is never asked for by the fields of this minor.
+/// Column types. No field of this minor version is a bool.
 const BYTES: u8 = 1;
 const UTF8: u8 = 2;
 const I64: u8 = 3;
@@ -21,7 +21,7 @@ const I64: u8 = 3;
 const CONSTANT: u8 = 1;
 const ALL_PRESENT: u8 = 2;
 
-/// A column as each type reads it: as what it is not, all of its cells are missing.
+/// A column's cells for each type. Reading it as the wrong type yields only missing cells.
 #[derive(Clone, Copy)]
 struct Column {
     bytes: Cells,
@@ -29,69 +29,73 @@ struct Column {
     number: Cells,
 }
 
-/// All cells are read in one way, without a branch: a missing cell is empty or 0, so only of such a one is the presence
-/// looked at. In WebAssembly each branch, and each value that a loop holds, costs several times what it does elsewhere.
+/// The cells of a column. All cells are read the same way, without a branch. A missing cell is empty or 0, so
+/// the presence bit is checked only for such values. In WebAssembly, each branch and each value that is live
+/// in a loop costs several times as much as in native code.
 #[derive(Clone, Copy)]
 struct Cells {
-    /// Of a row's number, which gives its cell: 0 where one stands for all. Declared properties, which are read most, have
-    /// offsets and data for each row whatever it is.
+    /// Mask that maps a row number to its cell: 0 if one cell represents all rows. Declared properties, which
+    /// are read most often, have offsets and data for every row regardless of the mask.
     mask: u32,
-    /// Null if all are present.
+    /// The presence bitmap. Null if all cells are present.
     presence: *const u8,
     offsets: *const u8,
     data: *const u8,
 }
 
-/// One missing cell, of whatever type.
+/// The bytes of one missing cell, valid for every type.
 const NOTHING: *const u8 = [0; 8].as_ptr();
 const MISSING: Cells = Cells { mask: 0, presence: NOTHING, offsets: NOTHING, data: NOTHING };
 
-/// There is no such column: every message lacks the field.
+/// A column that the batch does not contain: the field is missing in every message.
 const ABSENT: Column = Column { bytes: MISSING, text: MISSING, number: MISSING };
 
-/// A batch that is being judged: its columns, by slot.
+/// The batch that is being evaluated, with its columns indexed by slot.
 pub(crate) struct Batch {
     len: u32,
     columns: Vec<Column>,
-    /// The first slots' fields, each with room for cells that the host has sent once for all rows, or not at all.
+    /// The declared fields, which occupy the first slots. Each has a buffer for expanding a constant or
+    /// absent column to one cell per row.
     declared: Vec<(Field, Vec<u8>)>,
 }
 
-/// The columns of fields that a constant declares, for a loop over rows: on the stack, where the compiler knows
-/// that nobody else changes them, so that it keeps in registers what it needs.
+/// The columns of the fields declared in `READS`, copied to the stack for the row loop. There the compiler
+/// knows that nothing else modifies them and can keep them in registers.
 pub(crate) struct Declared([Column; Fields::MAX]);
 
 impl Batch {
-    /// An empty batch for a filter that reads these fields.
+    /// Creates an empty batch for a filter that reads `fields`.
     pub(crate) fn new(fields: &Fields) -> Self {
         let declared = fields.declared().iter().map(|field| (*field, Vec::new())).collect();
         Self { len: 0, columns: vec![ABSENT; fields.len()], declared }
     }
 
-    /// Reads the header and the columns' places.
+    /// Reads the header and the column descriptors.
     ///
     /// # Errors
-    /// When the layout is not ours: the host is of another major.
+    /// Fails if the layout version is unknown, which means that the host has a different major version, or if
+    /// the length does not match the header.
     ///
     /// # Safety
-    /// `bytes` and `len` must be a batch as the contract has it, and stay so while rows are read.
+    /// `bytes` and `len` must describe a valid batch, which must stay valid while rows are read.
     #[inline]
     pub(crate) unsafe fn read(&mut self, bytes: *const u8, len: usize) -> Result<(), Error> {
-        // SAFETY: a batch has a header, and as many descriptors as it says; their offsets are in range.
+        // SAFETY: a valid batch has a header and the stated number of descriptors, whose offsets are in
+        // range.
         unsafe {
             if len < HEADER || read_u16(bytes) != LAYOUT {
-                return Err(Error::new("the batch has a layout that this extension does not know"));
+                return Err(Error::new("this extension does not support the batch's layout version"));
             }
             let columns = usize::from(read_u16(bytes.add(2)));
             self.len = read_u32(bytes.add(4));
             if read_u32(bytes.add(8)) as usize != len {
-                return Err(Error::new("the batch has another length than its header says"));
+                return Err(Error::new("the batch's length does not match its header"));
             }
             self.columns.fill(ABSENT);
             for column in 0..columns {
                 let at = bytes.add(HEADER + DESCRIPTOR * column);
                 let slot = usize::from(read_u16(at));
-                // A slot that was not asked for is one that a later minor added.
+                // Ignore slots that were not requested; a later minor version may add some.
                 if let Some(place) = self.columns.get_mut(slot) {
                     let flags = *at.add(3);
                     let section = |field| bytes.add(read_u32(at.add(field)) as usize);
@@ -126,12 +130,12 @@ impl Batch {
         Ok(())
     }
 
-    /// The number of messages.
+    /// Returns the number of messages.
     pub(crate) fn len(&self) -> u32 {
         self.len
     }
 
-    /// The columns of the first slots, those of a constant's fields.
+    /// Copies the first `fields` columns, which belong to the declared fields.
     #[inline(always)]
     pub(crate) fn declared(&self, fields: usize) -> Declared {
         let mut declared = [ABSENT; Fields::MAX];
@@ -141,10 +145,11 @@ impl Batch {
         Declared(declared)
     }
 
-    /// The `nth` message from `first` on, of the batch that was read last. Apart, so that what rows share is added once.
+    /// Returns row `first + nth` of the most recently read batch. The two terms are separate so that the
+    /// offset shared by several rows is added only once.
     ///
     /// # Safety
-    /// There is such a message.
+    /// The row must exist.
     #[inline(always)]
     pub(crate) unsafe fn row<'a>(&'a self, declared: &'a Declared, first: usize, nth: usize) -> Row<'a> {
         Row { batch: self, declared, first, nth }
@@ -152,37 +157,39 @@ impl Batch {
 }
 
 impl Cells {
-    /// Has its first cell lie in `room`, `n` times.
+    /// Copies the first cell `n` times into `buffer` and reads from there afterwards.
     ///
     /// # Safety
-    /// It has a cell of text.
+    /// The column must have a text cell.
     #[cold]
     unsafe fn repeat_text(&mut self, n: u32, room: &mut Vec<u8>) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees a text cell.
         let text = unsafe { self.bytes(self.offsets) };
-        // It panics where the offsets would not do.
+        // This panics if the result is too large for the offsets.
         let data = text.repeat(n as usize);
         *room = (0..=n).flat_map(|row| (row * text.len() as u32).to_le_bytes()).chain(data).collect();
         (self.offsets, self.data) = (room.as_ptr(), room[4 * (n as usize + 1)..].as_ptr());
     }
 
-    /// As [`repeat_text`](Self::repeat_text), of a number.
+    /// Like [`repeat_text`](Self::repeat_text), for a number.
     #[cold]
     unsafe fn repeat_number(&mut self, n: u32, room: &mut Vec<u8>) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees a number cell.
         *room = unsafe { std::slice::from_raw_parts(self.data, 8) }.repeat(n as usize);
         self.data = room.as_ptr();
     }
 
+    /// Returns the bytes of one cell.
+    ///
     /// # Safety
-    /// `offsets` points to the two of one of its cells, which are bytes or text.
+    /// `offsets` must point to the two offsets of one of this column's cells, which must be bytes or text.
     #[inline(always)]
     unsafe fn bytes<'a>(&self, offsets: *const u8) -> &'a [u8] {
         // SAFETY: offsets are in range.
         unsafe {
             let (start, end) = (read_u32(offsets) as usize, read_u32(offsets.add(4)) as usize);
             let bytes = self.data.add(start);
-            // Or the option that it goes into would be looked at for each cell.
+            // Without this hint, the resulting `Option` would need a null check for every cell.
             std::hint::assert_unchecked(!bytes.is_null());
             std::slice::from_raw_parts(bytes, end - start)
         }
@@ -206,13 +213,13 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// This row's cell in a column.
+    /// Returns the index of this row's cell in a column.
     #[inline(always)]
     fn cell(&self, column: &Cells) -> usize {
         (self.first + self.nth) & column.mask as usize
     }
 
-    /// Where its cell lies in a section of a column that has so many bytes for each.
+    /// Returns the address of this row's cell in a section with `cell_size` bytes per cell.
     #[inline(always)]
     fn within(&self, place: Place, column: &Cells, section: *const u8, each: usize) -> *const u8 {
         match place {
@@ -224,12 +231,14 @@ impl<'a> Row<'a> {
     #[inline(always)]
     fn is_present(&self, column: &Cells) -> bool {
         let cell = self.cell(column);
-        // SAFETY: where there is a presence, it has a bit for each cell.
+        // SAFETY: a presence bitmap has one bit per cell.
         column.presence.is_null() || unsafe { *column.presence.add(cell >> 3) } >> (cell & 7) & 1 != 0
     }
 
+    /// Returns this row's bytes in a column, or `None` if the cell is missing.
+    ///
     /// # Safety
-    /// The cells are bytes or text.
+    /// The cells must be bytes or text.
     #[inline(always)]
     unsafe fn slice(&self, place: Place, column: &Cells) -> Option<&'a [u8]> {
         // SAFETY: each cell of these types has two offsets.
@@ -239,13 +248,13 @@ impl<'a> Row<'a> {
 
     #[inline(always)]
     pub(crate) fn bytes(&self, place: Place) -> Option<&'a [u8]> {
-        // SAFETY: they are.
+        // SAFETY: `Column::bytes` holds only cells of bytes or text.
         unsafe { self.slice(place, &self.column(place).bytes) }
     }
 
     #[inline(always)]
     pub(crate) fn text(&self, place: Place) -> Option<&'a str> {
-        // SAFETY: cells of text are valid UTF-8.
+        // SAFETY: text cells are valid UTF-8.
         unsafe {
             self.slice(place, &self.column(place).text).map(|bytes| std::str::from_utf8_unchecked(bytes))
         }
@@ -254,7 +263,7 @@ impl<'a> Row<'a> {
     #[inline(always)]
     pub(crate) fn number(&self, place: Place) -> Option<i64> {
         let column = &self.column(place).number;
-        // SAFETY: a column of this type has eight bytes for each cell; they may be unaligned.
+        // SAFETY: a number column has eight bytes per cell; the read is unaligned.
         match i64::from_le(unsafe { ptr::read_unaligned(self.within(place, column, column.data, 8).cast()) })
         {
             0 => self.is_present(column).then_some(0),
@@ -262,7 +271,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The payload, asked for.
+    /// Fetches the payload from the host.
     #[cfg(target_family = "wasm")]
     pub(crate) fn payload(&self) -> Result<std::borrow::Cow<'a, [u8]>, Error> {
         super::imports::payload((self.first + self.nth) as u32).map(std::borrow::Cow::Owned)
@@ -271,13 +280,13 @@ impl<'a> Row<'a> {
 
 #[inline(always)]
 unsafe fn read_u16(at: *const u8) -> u16 {
-    // SAFETY: the caller's promise; the read is unaligned.
+    // SAFETY: the caller guarantees two readable bytes; the read is unaligned.
     u16::from_le(unsafe { ptr::read_unaligned(at.cast()) })
 }
 
 #[inline(always)]
 unsafe fn read_u32(at: *const u8) -> u32 {
-    // SAFETY: the caller's promise; the read is unaligned.
+    // SAFETY: the caller guarantees four readable bytes; the read is unaligned.
     u32::from_le(unsafe { ptr::read_unaligned(at.cast()) })
 }
 

@@ -1,7 +1,7 @@
-//! What the host calls of a component.
+//! The functions that a component exports to the host.
 //!
-//! Answers lie in statics until the next call, so that no `post-return` is needed: the host copies them
-//! out at once.
+//! Results stay in statics until the next call. The host copies them immediately, so no `post-return`
+//! function is needed.
 
 use std::panic::set_hook;
 
@@ -16,14 +16,14 @@ use crate::lister::{Request, TopicLister, Topics};
 use crate::message::Message;
 use crate::verdict::{Error, encode};
 
-/// What an export points the host to: a discriminant (where there is one), an address, a length.
+/// The return area of an export: a discriminant (if the type has one), an address and a length.
 static RESULT: Global<[u32; 3]> = Global::new([0; 3]);
-/// The bytes that it points to. Longer than the last answer, if one before was: clearing what is written anew
-/// would be a call of the engine's.
+/// The bytes that `RESULT` points to. The buffer keeps the length of an earlier, longer result, because
+/// zeroing bytes that are about to be overwritten would cost a call into the engine.
 static ANSWER: Global<Vec<u8>> = Global::new(Vec::new());
 
-/// In each round of a loop the engine looks whether time is up. A loop of so few rounds is written out by the compiler where
-/// the filter is small enough for that to count.
+/// Rows per iteration of the outer loop. The engine checks the deadline on every loop iteration. The compiler
+/// unrolls an inner loop this short if the filter is small enough for those checks to matter.
 const AT_ONCE: usize = 4;
 
 const OK: u32 = 0;
@@ -35,32 +35,32 @@ pub struct Filter<F>(Global<Option<(Ready<F>, Batch)>>);
 /// A lister component's state.
 pub struct Lister<L>(Global<Option<L>>);
 
-/// `meta.describe` of a filter.
+/// Implements `meta.describe` for a filter.
 pub fn describe_filter<F: MessageFilter>(version: &str, contract: &str) -> *const u32 {
     string(crate::json::describe(F::CLASS, "filter", version, contract, F::Config::SCHEMA))
 }
 
-/// `meta.describe` of a lister.
+/// Implements `meta.describe` for a lister.
 pub fn describe_lister<L: TopicLister>(version: &str, contract: &str) -> *const u32 {
     string(crate::json::describe(L::CLASS, "lister", version, contract, L::Config::SCHEMA))
 }
 
 impl<F: MessageFilter> Filter<F> {
-    /// Not configured yet.
+    /// Creates the unconfigured state.
     #[expect(clippy::new_without_default, reason = "it must be const")]
     pub const fn new() -> Self {
         Self(Global::new(None))
     }
 
-    /// `meta.configure`.
+    /// Implements `meta.configure`.
     ///
     /// # Safety
-    /// Called by the host only: `config` and `len` are a string.
+    /// Only the host may call this. `config` and `len` must describe a valid string.
     pub unsafe fn configure(&self, imports: Imports, config: *const u8, len: usize) -> *const u32 {
         begin(imports);
-        // SAFETY: the host's string lies in the arena until this export returns.
+        // SAFETY: the host's string stays in the arena until this export returns.
         let ready = Ready::<F>::new(unsafe { text(config, len) });
-        // SAFETY: what the author keeps of it was copied.
+        // SAFETY: the filter has copied whatever it keeps from the string.
         unsafe { arena::reset() };
         match ready {
             Ok(ready) => {
@@ -74,21 +74,21 @@ impl<F: MessageFilter> Filter<F> {
         }
     }
 
-    /// `filter.judge`.
+    /// Implements `filter.judge`.
     ///
     /// # Safety
-    /// Called by the host only: `bytes` and `len` are a batch.
+    /// Only the host may call this. `bytes` and `len` must describe a valid batch.
     #[inline(always)]
     pub unsafe fn judge(&self, bytes: *const u8, len: usize) -> *const u32 {
         // SAFETY: exports do not nest.
         let Some((Ready { filter, reads }, batch)) = (unsafe { self.0.get() }) else {
             return result(ERR, b"judge was called before configure".to_vec());
         };
-        // SAFETY: the batch lies in the arena until this export returns.
+        // SAFETY: the batch stays in the arena until this export returns.
         if let Err(error) = unsafe { batch.read(bytes, len) } {
             return result(ERR, error.into_sentence().into_bytes());
         }
-        // SAFETY: nothing else uses the answer during this call.
+        // SAFETY: nothing else uses `ANSWER` during this call.
         let answer = unsafe { ANSWER.get() };
         let n = batch.len() as usize;
         if answer.len() < n {
@@ -97,11 +97,11 @@ impl<F: MessageFilter> Filter<F> {
         let declared = batch.declared(Ready::<F>::READS.len());
         let (mut first, codes) = (0, &mut answer[..n]);
         'rows: loop {
-            // SAFETY: the round before has found all of its rows.
+            // SAFETY: the previous iteration found all of its rows, so `first` is at most the length.
             let codes = unsafe { codes.get_unchecked_mut(first..) };
             for nth in 0..AT_ONCE {
                 let Some(to) = codes.get_mut(nth) else { break 'rows };
-                // SAFETY: there are as many codes as rows.
+                // SAFETY: there is one code per row, so the row exists.
                 let row = unsafe { batch.row(&declared, first, nth) };
                 let (code, delay) = encode(filter.judge(&Message::new(row, Ready::<F>::READS, reads)));
                 *to = code;
@@ -112,13 +112,14 @@ impl<F: MessageFilter> Filter<F> {
             first += AT_ONCE;
         }
         let len = n + later::write_at(n, answer);
-        // SAFETY: messages were borrowed for one judgement each.
+        // SAFETY: each message was borrowed only for its own evaluation.
         unsafe { arena::reset() };
         point_to(OK, &answer[..len])
     }
 }
 
-/// Delays of a batch. Rare, so they are kept apart until the bytes are complete.
+/// The reschedule delays of a batch. They are rare, so they are buffered separately until all verdict bytes
+/// are written.
 mod later {
     use super::super::Global;
 
@@ -126,14 +127,14 @@ mod later {
 
     #[cold]
     pub(super) fn push(delay: u32) {
-        // SAFETY: used within these two functions only.
+        // SAFETY: only these two functions use `DELAYS`, and they do not nest.
         unsafe { DELAYS.get() }.extend_from_slice(&delay.to_le_bytes());
     }
 
-    /// Writes them behind the first `n` bytes; gives back how many bytes they are.
+    /// Appends the delays after the first `n` bytes and returns their length in bytes.
     #[inline(always)]
     pub(super) fn write_at(n: usize, answer: &mut Vec<u8>) -> usize {
-        // SAFETY: as above.
+        // SAFETY: as in `push`.
         let delays = unsafe { DELAYS.get() };
         let len = delays.len();
         if len > 0 {
@@ -145,21 +146,21 @@ mod later {
 }
 
 impl<L: TopicLister> Lister<L> {
-    /// Not configured yet.
+    /// Creates the unconfigured state.
     #[expect(clippy::new_without_default, reason = "it must be const")]
     pub const fn new() -> Self {
         Self(Global::new(None))
     }
 
-    /// `meta.configure`.
+    /// Implements `meta.configure`.
     ///
     /// # Safety
-    /// Called by the host only: `config` and `len` are a string.
+    /// Only the host may call this. `config` and `len` must describe a valid string.
     pub unsafe fn configure(&self, imports: Imports, config: *const u8, len: usize) -> *const u32 {
         begin(imports);
-        // SAFETY: the host's string lies in the arena until this export returns.
+        // SAFETY: the host's string stays in the arena until this export returns.
         let lister = L::Config::parse(unsafe { text(config, len) }).and_then(L::new);
-        // SAFETY: what the author keeps of it was copied.
+        // SAFETY: the lister has copied whatever it keeps from the string.
         unsafe { arena::reset() };
         match lister {
             Ok(lister) => {
@@ -171,16 +172,16 @@ impl<L: TopicLister> Lister<L> {
         }
     }
 
-    /// `lister.answer`.
+    /// Implements `lister.answer`.
     ///
     /// # Safety
-    /// Called by the host only: `request` and `len` are a string.
+    /// Only the host may call this. `request` and `len` must describe a valid string.
     pub unsafe fn answer(&self, request: *const u8, len: usize) -> *const u32 {
         // SAFETY: exports do not nest.
         let Some(lister) = (unsafe { self.0.get() }) else {
             return result(ERR, b"answer was called before configure".to_vec());
         };
-        // SAFETY: the host's string lies in the arena until this export returns.
+        // SAFETY: the host's string stays in the arena until this export returns.
         let request = Request::parse(unsafe { text(request, len) });
         // SAFETY: the request was copied.
         unsafe { arena::reset() };
@@ -188,7 +189,7 @@ impl<L: TopicLister> Lister<L> {
             request.and_then(|request| Ok(lister.answer(&request, &Topics::new(&Sets))?.into_handle()));
         match answer {
             Ok(handle) => {
-                // SAFETY: the host reads it before the next call.
+                // SAFETY: the host reads `RESULT` before the next call.
                 let words = unsafe { RESULT.get() };
                 *words = [OK, handle, 0];
                 words.as_ptr()
@@ -198,36 +199,36 @@ impl<L: TopicLister> Lister<L> {
     }
 }
 
-/// What comes before an author's first line: the host's functions, and a place for a panic's text, which
-/// a trap would lose.
+/// Runs before any of the author's code. Stores the host's functions and installs a hook that logs a panic's
+/// message, which the trap would otherwise lose.
 fn begin(imports: Imports) {
     imports::set(imports);
     set_hook(Box::new(|info| imports::log(4, &info.to_string())));
 }
 
-/// The host's string.
+/// Borrows a string from the host.
 ///
 /// # Safety
-/// `at` and `len` are a string, and stay so.
+/// `at` and `len` must describe a string that stays valid for `'a`.
 unsafe fn text<'a>(at: *const u8, len: usize) -> &'a str {
-    // SAFETY: the caller's promise; the canonical ABI lowers only valid UTF-8.
+    // SAFETY: the caller guarantees a valid string, and the canonical ABI lowers only valid UTF-8.
     unsafe { std::str::from_utf8_unchecked(std::slice::from_raw_parts(at, len)) }
 }
 
-/// Answers with a string, without a discriminant.
+/// Returns a string to the host, without a discriminant.
 fn string(text: String) -> *const u32 {
-    // SAFETY: nothing else uses the answer during this call.
+    // SAFETY: nothing else uses `ANSWER` during this call.
     let answer = unsafe { ANSWER.get() };
     *answer = text.into_bytes();
-    // SAFETY: the host reads it before the next call.
+    // SAFETY: the host reads `RESULT` before the next call.
     let words = unsafe { RESULT.get() };
     *words = [answer.as_ptr() as u32, answer.len() as u32, 0];
     words.as_ptr()
 }
 
-/// Answers with a list or string of a result.
+/// Returns a `result` whose payload is a list or a string.
 fn result(tag: u32, bytes: Vec<u8>) -> *const u32 {
-    // SAFETY: nothing else uses the answer during this call.
+    // SAFETY: nothing else uses `ANSWER` during this call.
     let answer = unsafe { ANSWER.get() };
     *answer = bytes;
     point_to(tag, answer)
@@ -235,7 +236,7 @@ fn result(tag: u32, bytes: Vec<u8>) -> *const u32 {
 
 #[inline(always)]
 fn point_to(tag: u32, answer: &[u8]) -> *const u32 {
-    // SAFETY: the host reads it before the next call.
+    // SAFETY: the host reads `RESULT` before the next call.
     let words = unsafe { RESULT.get() };
     *words = [tag, answer.as_ptr() as u32, answer.len() as u32];
     words.as_ptr()

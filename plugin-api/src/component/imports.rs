@@ -1,19 +1,19 @@
-//! What a component calls of the host.
+//! The functions that a component imports from the host.
 
 use super::Global;
 use super::arena;
 use crate::verdict::Error;
 
-/// The host's functions, of the minor that the extension was built for.
+/// The host's functions, in the minor version that the extension was built for.
 #[derive(Clone, Copy)]
 pub struct Imports {
     /// `host.log`.
     pub log: unsafe extern "C" fn(level: u32, text: *const u8, len: usize),
-    /// `host.payload`; `result` is three words.
+    /// `host.payload`. `result` points to three words.
     pub payload: unsafe extern "C" fn(index: u32, result: *mut u32),
 }
 
-/// What `export!` has chosen; set before the first call into the author's code.
+/// The imports that `export!` selected. Set before the first call into the author's code.
 static IMPORTS: Global<Option<Imports>> = Global::new(None);
 
 macro_rules! host {
@@ -23,17 +23,17 @@ macro_rules! host {
             fn log(level: u32, text: *const u8, len: usize);
             fn payload(index: u32, result: *mut u32);
         }
-        /// The functions of this minor.
+        /// The host's functions in this minor version.
         pub const IMPORTS: super::Imports = super::Imports { log, payload };
     };
 }
 
-/// The first minor.
+/// Imports of contract version 1.0.
 pub mod v1_0 {
     host!("weir:extension/host@1.0.0");
 }
 
-/// The minor that only tests know: one function more.
+/// Imports of the test-only version 1.1, which adds one function.
 #[cfg(feature = "next-minor")]
 pub mod v1_1 {
     host!("weir:extension/host@1.1.0");
@@ -44,9 +44,9 @@ pub mod v1_1 {
         fn import_batches() -> u64;
     }
 
-    /// How many batches this instance has been handed; the one being judged counts.
+    /// Returns the number of batches that this instance has received, including the current one.
     pub fn batches() -> u64 {
-        // SAFETY: it takes and gives a number.
+        // SAFETY: the import has no arguments and returns a plain number.
         unsafe { import_batches() }
     }
 }
@@ -58,7 +58,7 @@ pub(super) fn set(imports: Imports) {
 }
 
 fn imports() -> Option<Imports> {
-    // SAFETY: copied out at once.
+    // SAFETY: the value is copied immediately.
     unsafe { *IMPORTS.get() }
 }
 
@@ -70,40 +70,41 @@ pub(crate) fn log(level: u8, text: &str) {
     }
 }
 
-/// The payload of a message of the running batch.
+/// Fetches the payload of a message in the current batch.
 pub(crate) fn payload(index: u32) -> Result<Vec<u8>, Error> {
-    let imports = imports().expect("set before the first batch");
-    // SAFETY: `result` is what the function writes: a discriminant, an address, a length.
+    let imports = imports().expect("`configure` sets the imports before the first batch");
+    // SAFETY: `result` has space for the three words that the function writes: a discriminant, an address and
+    // a length.
     let result = returned(|result| unsafe { (imports.payload)(index, result) });
     if result.tag == 0 { Ok(result.bytes) } else { Err(Error::new(result.text())) }
 }
 
-/// What an import gave back, copied out of the arena.
+/// The result of an import, copied out of the arena.
 pub(super) struct Returned {
-    /// 0 for ok.
+    /// The discriminant: 0 for `ok`.
     pub(super) tag: u32,
-    /// The list or string of the result.
+    /// The result's list or string.
     pub(super) bytes: Vec<u8>,
 }
 
 impl Returned {
-    /// The bytes as text. The host lowers only valid strings.
+    /// Converts the bytes to text. The host lowers only valid strings.
     pub(super) fn text(self) -> String {
         String::from_utf8_lossy(&self.bytes).into_owned()
     }
 }
 
-/// Calls an import that returns `result<list<u8>, string>`, and gives its memory back at once: a batch
-/// may ask for each of its payloads.
+/// Calls an import that returns `result<list<u8>, string>`. Frees the arena memory immediately, because a
+/// filter may fetch every payload of a batch.
 pub(super) fn returned(import: impl FnOnce(*mut u32)) -> Returned {
     let mark = arena::mark();
     let mut words = [0_u32; 3];
     import(words.as_mut_ptr());
     let [tag, address, len] = words;
-    // SAFETY: the host has written a list of that length there, through `cabi_realloc`.
+    // SAFETY: the host has written a list of that length at that address, allocated through `cabi_realloc`.
     let bytes = unsafe { std::slice::from_raw_parts(address as *const u8, len as usize) }.to_vec();
-    // SAFETY: it has been copied.
+    // SAFETY: the list has been copied.
     unsafe { arena::rewind(&mark) };
-    // The discriminant is a byte; what lies beside it is not written.
+    // The discriminant is one byte; the host does not write the rest of the word.
     Returned { tag: tag & 0xff, bytes }
 }

@@ -1,4 +1,4 @@
-//! The interface `topics`: sets as handles of the host's.
+//! Bindings for the `topics` interface, in which a topic set is a handle to a host resource.
 
 use super::arena;
 use super::imports::Returned;
@@ -26,57 +26,58 @@ unsafe extern "C" {
     fn import_drop(set: u32);
 }
 
-/// The host's sets.
+/// The host's topic set operations.
 pub(super) struct Sets;
 
 impl crate::lister::Host for Sets {
     fn all(&self) -> u32 {
-        // SAFETY: gives a handle.
+        // SAFETY: the import has no arguments and returns a handle.
         unsafe { import_all() }
     }
     fn with_property(&self, key: &str, value: &str) -> u32 {
-        // SAFETY: the host reads both texts during the call.
+        // SAFETY: the host reads both strings only during the call.
         unsafe { import_with_property(key.as_ptr(), key.len(), value.as_ptr(), value.len()) }
     }
     fn matching(&self, pattern: &str) -> Result<u32, Error> {
-        // SAFETY: the host reads the text during the call, and writes the result.
+        // SAFETY: the host reads the string only during the call, and `result` has space for the result.
         set(|result| unsafe { import_matching(pattern.as_ptr(), pattern.len(), result) })
     }
     fn named(&self, names: &str) -> Result<u32, Error> {
-        // SAFETY: as `matching`.
+        // SAFETY: as in `matching`.
         set(|result| unsafe { import_named(names.as_ptr(), names.len(), result) })
     }
     fn names(&self, of: u32, start: u32, limit: u32) -> String {
         let mark = arena::mark();
         let mut words = [0_u32; 2];
-        // SAFETY: the handle is ours; the host writes an address and a length.
+        // SAFETY: this instance owns the handle, and `words` has space for an address and a length.
         unsafe { import_names(of, start, limit, words.as_mut_ptr()) };
         let [address, len] = words;
-        // SAFETY: the host has written a list of that length there, through `cabi_realloc`.
+        // SAFETY: the host has written a list of that length at that address, allocated through
+        // `cabi_realloc`.
         let bytes = unsafe { std::slice::from_raw_parts(address as *const u8, len as usize) }.to_vec();
-        // SAFETY: it has been copied.
+        // SAFETY: the list has been copied.
         unsafe { arena::rewind(&mark) };
         Returned { tag: 0, bytes }.text()
     }
     fn intersect(&self, one: u32, other: u32) -> Result<u32, Error> {
-        // SAFETY: both handles are ours; the host writes the result.
+        // SAFETY: this instance owns both handles, and `result` has space for the result.
         set(|result| unsafe { import_intersect(one, other, result) })
     }
     fn unite(&self, one: u32, other: u32) -> Result<u32, Error> {
-        // SAFETY: as `intersect`.
+        // SAFETY: as in `intersect`.
         set(|result| unsafe { import_unite(one, other, result) })
     }
     fn without(&self, one: u32, other: u32) -> Result<u32, Error> {
-        // SAFETY: as `intersect`.
+        // SAFETY: as in `intersect`.
         set(|result| unsafe { import_without(one, other, result) })
     }
     fn forget(&self, set: u32) {
-        // SAFETY: the handle is ours, and given up.
+        // SAFETY: this instance owns the handle and does not use it again.
         unsafe { import_drop(set) };
     }
 }
 
-/// Calls an import that returns `result<set, string>`: a discriminant, then a handle or a text.
+/// Calls an import that returns `result<set, string>`: a discriminant followed by a handle or a string.
 fn set(import: impl FnOnce(*mut u32)) -> Result<u32, Error> {
     let mark = arena::mark();
     let mut words = [0_u32; 3];
@@ -85,9 +86,9 @@ fn set(import: impl FnOnce(*mut u32)) -> Result<u32, Error> {
     if tag & 0xff == 0 {
         return Ok(handle_or_address);
     }
-    // SAFETY: the host has written a text of that length there, through `cabi_realloc`.
+    // SAFETY: the host has written a string of that length at that address, allocated through `cabi_realloc`.
     let text = unsafe { std::slice::from_raw_parts(handle_or_address as *const u8, len as usize) }.to_vec();
-    // SAFETY: it has been copied.
+    // SAFETY: the string has been copied.
     unsafe { arena::rewind(&mark) };
     Err(Error::new(Returned { tag: 1, bytes: text }.text()))
 }

@@ -1,4 +1,4 @@
-//! The extension's side: the functions of its root module, each for one author's type.
+//! The extension's side of the native ABI: the root module's functions, generic over the author's type.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -17,11 +17,11 @@ use crate::lister::{Request, TopicLister, Topics};
 use crate::message::Message;
 use crate::verdict::{Error, encode};
 
-/// Where this library's log lines go. One for each library: a library has statics of its own.
+/// The host that receives this library's log lines. Each library has its own copy of this static.
 static HOST: OnceLock<Host> = OnceLock::new();
 
 thread_local! {
-    /// What the thread's last panic said, from the hook to whoever caught it.
+    /// The message of this thread's last panic, passed from the panic hook to the code that catches it.
     static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
@@ -32,55 +32,55 @@ pub(crate) fn log(level: u8, text: &str) {
     }
 }
 
-/// Called by the root module's constructor: a library has a standard library of its own, whose panics
-/// would go to the host's standard error, past its log.
+/// Installs the panic hook. Called by the root module's constructor. Each library has its own copy of the
+/// standard library, whose default hook would write to the host's standard error instead of its log.
 pub fn constructed() {
     set_hook(Box::new(|info| PANIC.set(info.to_string())));
 }
 
-/// `Root::start`.
+/// Implements `Root::start`.
 pub extern "C" fn start(host: Host) {
-    // A library is opened once; were it twice, the first host would stay.
+    // A library is opened only once. If it were opened again, the first host would be kept.
     let _already = HOST.set(host);
 }
 
-/// `Root::describe` of a filter.
+/// Implements `Root::describe` for a filter.
 pub fn describe_filter<F: MessageFilter>(version: &str, contract: &str) -> RString {
     let schema = <F::Config as crate::Config>::SCHEMA;
     crate::json::describe(F::CLASS, "filter", version, contract, schema).into()
 }
 
-/// `Root::describe` of a lister.
+/// Implements `Root::describe` for a lister.
 pub fn describe_lister<L: TopicLister>(version: &str, contract: &str) -> RString {
     let schema = <L::Config as crate::Config>::SCHEMA;
     crate::json::describe(L::CLASS, "lister", version, contract, schema).into()
 }
 
-/// `Root::filter` of a filter.
+/// Implements `Root::filter` for a filter.
 pub extern "C" fn filter<F: MessageFilter>(config: RStr<'_>) -> RResult<FilterBox, Failure> {
     caught(|| Ready::<F>::new(config.as_str()))
         .map(|ready| Filter_TO::from_value(Guarded::new(ready), TD_Opaque))
         .into()
 }
 
-/// `Root::lister` of a lister.
+/// Implements `Root::lister` for a lister.
 pub extern "C" fn lister<L: TopicLister>(config: RStr<'_>) -> RResult<ListerBox, Failure> {
     caught(|| L::new(<L::Config as crate::Config>::parse(config.as_str())?))
         .map(|lister| Lister_TO::from_value(Guarded::new(lister), TD_Opaque))
         .into()
 }
 
-/// `Root::filter` of an extension that is none.
+/// Implements `Root::filter` for an extension that is not a filter.
 pub extern "C" fn no_filter(_config: RStr<'_>) -> RResult<FilterBox, Failure> {
-    RResult::RErr(Failure::Error("it is not a filter".into()))
+    RResult::RErr(Failure::Error("the extension is not a filter".into()))
 }
 
-/// `Root::lister` of an extension that is none.
+/// Implements `Root::lister` for an extension that is not a lister.
 pub extern "C" fn no_lister(_config: RStr<'_>) -> RResult<ListerBox, Failure> {
-    RResult::RErr(Failure::Error("it is not a lister".into()))
+    RResult::RErr(Failure::Error("the extension is not a lister".into()))
 }
 
-/// An author's value. A panic in its drop would cross the boundary.
+/// Wraps an author's value and catches a panic in its drop, which would otherwise cross the boundary.
 struct Guarded<T>(ManuallyDrop<T>);
 
 impl<T> Guarded<T> {
@@ -91,10 +91,10 @@ impl<T> Guarded<T> {
 
 impl<T> Drop for Guarded<T> {
     fn drop(&mut self) {
-        // SAFETY: dropped here and nowhere else, and not used afterwards.
+        // SAFETY: the value is dropped only here and is not used afterwards.
         let drop = AssertUnwindSafe(|| unsafe { ManuallyDrop::drop(&mut self.0) });
         if let Err(payload) = catch_unwind(drop) {
-            log(4, &format!("dropping the instance: {}", panic_text(payload)));
+            log(4, &format!("panic while dropping the instance: {}", panic_text(payload)));
         }
     }
 }
@@ -107,7 +107,8 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
     fn judge(&mut self, batch: Batch<'_>, mut verdicts: RSliceMut<'_, u64>) -> ROption<RString> {
         let Ready { filter, reads } = &mut *self.0;
         let verdicts = verdicts.as_mut_slice();
-        // Once for the batch and not for each message: after a panic, nothing of the batch counts.
+        // Catch once per batch instead of per message, because a panic invalidates all of the batch's
+        // verdicts.
         let judged = catch_unwind(AssertUnwindSafe(|| {
             let declared = batch.declared(Ready::<F>::READS.len());
             for (row, verdict) in batch.messages(&declared).zip(verdicts) {
@@ -134,7 +135,7 @@ impl<L: TopicLister> Lister for Guarded<L> {
     }
 }
 
-/// The host's sets, for the author's [`Topics`].
+/// Adapts the host's topic sets for [`Topics`].
 struct Sets<'a>(TopicSetsRef<'a>);
 
 impl crate::lister::Host for Sets<'_> {
@@ -167,7 +168,7 @@ impl crate::lister::Host for Sets<'_> {
     }
 }
 
-/// Runs an author's code; a panic becomes a [`Failure`].
+/// Runs the author's code and converts an error or a panic to a [`Failure`].
 fn caught<T>(code: impl FnOnce() -> Result<T, Error>) -> Result<T, Failure> {
     match catch_unwind(AssertUnwindSafe(code)) {
         Ok(Ok(value)) => Ok(value),
@@ -176,11 +177,12 @@ fn caught<T>(code: impl FnOnce() -> Result<T, Error>) -> Result<T, Failure> {
     }
 }
 
-/// What a caught panic said. Its payload may be any value of the author's, whose drop may panic too.
+/// Returns the message of a caught panic and drops its payload. The payload can be any value, and its drop
+/// can panic too.
 fn panic_text(payload: Box<dyn Any + Send>) -> String {
     let text = PANIC.take();
     if catch_unwind(AssertUnwindSafe(|| drop(payload))).is_err() {
-        log(4, "the value that was panicked with panicked when it was dropped");
+        log(4, "a panic's payload panicked again when it was dropped");
     }
     text
 }

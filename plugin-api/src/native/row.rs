@@ -1,4 +1,4 @@
-//! A message of a native batch: its slots, still in the host's memory.
+//! One message of a native batch. Its slots stay in the host's memory.
 
 use std::borrow::Cow;
 
@@ -8,17 +8,17 @@ use super::v1_0::{Slot, Value};
 use crate::field::{Fields, Place};
 use crate::verdict::Error;
 
-/// Where a row finds a payload that it does not hold.
+/// The source of payloads that are not included in the batch.
 pub(super) trait Ask {
     fn payload(&self, row: u32) -> Result<&[u8], Error>;
 }
 
-/// The columns of fields that a constant declares, for a loop over rows: on the stack, where the compiler knows
-/// that nobody else changes them, so that it keeps in registers what it needs.
+/// The columns of the fields declared in `READS`, copied to the stack for the row loop. There the compiler
+/// knows that nothing else modifies them and can keep them in registers.
 pub(crate) struct Declared<'a>([&'a [Slot<'a>]; Fields::MAX]);
 
 impl<'a> Declared<'a> {
-    /// The first so many of some columns.
+    /// Copies the first `fields` columns.
     #[inline(always)]
     pub(super) fn new(columns: &'a [RSlice<'a, Slot<'a>>], fields: usize) -> Self {
         let mut declared: [&[Slot<'_>]; Fields::MAX] = [&[]; Fields::MAX];
@@ -38,10 +38,10 @@ pub(crate) struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// The row `index` of some columns.
+    /// Creates a view of row `index`.
     ///
     /// # Safety
-    /// Every column is longer than `index`, and `declared` was made of them.
+    /// Every column must be longer than `index`, and `declared` must have been created from `columns`.
     #[inline(always)]
     pub(super) unsafe fn new(
         columns: &'a [RSlice<'a, Slot<'a>>],
@@ -59,7 +59,7 @@ impl<'a> Row<'a> {
             Place::Added(slot) => self.columns[slot].as_slice(),
         };
         debug_assert!((self.index as usize) < column.len());
-        // SAFETY: whoever made the row has checked that it lies in every column.
+        // SAFETY: the caller of `new` guarantees that the index is within every column.
         unsafe { column.get_unchecked(self.index as usize) }.value()
     }
 
@@ -82,7 +82,7 @@ impl<'a> Row<'a> {
         if let Value::Number(number) = self.value(place) { Some(number) } else { None }
     }
 
-    /// The payload, asked for.
+    /// Fetches the payload from the host.
     pub(crate) fn payload(&self) -> Result<Cow<'a, [u8]>, Error> {
         self.batch.payload(self.index).map(Cow::Borrowed)
     }

@@ -1,5 +1,5 @@
-//! A second minor, for tests only: 1.0 and one function more. It shows, before there is a second minor,
-//! that a host takes libraries of both and that libraries of both are taken by an older host.
+//! Test-only version 1.1 of the native ABI, which adds one function to 1.0. Before a real second minor
+//! version exists, it verifies that a host loads libraries of both versions, and that an older host does too.
 
 use abi_stable::StableAbi;
 use abi_stable::library::RootModule;
@@ -8,7 +8,7 @@ use abi_stable::std_types::{RResult, RStr, RString};
 
 use super::v1_0::{Failure, FilterBox, Host, ListerBox};
 
-/// [`v1_0::Root`](super::v1_0::Root) with one function more.
+/// [`v1_0::Root`](super::v1_0::Root) with one additional function.
 #[repr(C)]
 #[derive(StableAbi)]
 #[sabi(kind(Prefix(prefix_ref = RootRef)))]
@@ -23,7 +23,7 @@ pub struct Root {
     /// As in 1.0.
     #[sabi(last_prefix_field)]
     pub lister: extern "C" fn(config: RStr<'_>) -> RResult<ListerBox, Failure>,
-    /// Who wrote the extension.
+    /// Returns the extension's authors.
     #[sabi(missing_field(option))]
     pub authors: extern "C" fn() -> RString,
 }

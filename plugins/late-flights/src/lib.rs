@@ -1,11 +1,11 @@
-//! Lets a subscription have the flights that are late by more than so many minutes.
+//! Sample filter that delivers only flights delayed by more than a configured number of minutes.
 
 use weir_plugin_api::{Config, Error, Fields, Message, MessageFilter, Verdict, export};
 
-/// Which flights are late.
+/// Selects late flights by their `delay` property.
 #[derive(Config)]
 struct LateFlights {
-    /// Flights that are later than this are delivered, in minutes.
+    /// The delay threshold, in minutes. Flights with a longer delay are delivered.
     #[config(default = 60)]
     minutes: i64,
 }

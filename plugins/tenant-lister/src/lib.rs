@@ -1,28 +1,29 @@
-//! Shows a client the topics of its tenant: a topic is seen if, for every rule, it has the property that
-//! the client names.
+//! Sample lister that shows each client only its own tenant's topics. A topic is visible if, for every rule,
+//! its property has the same value as the client's.
 //!
-//! With the rule `{ property = "team" }`, a client that connects with `team=red` sees the topics that have
-//! the property `team=red`. One that says nothing of its team sees nothing, if the rule is `required`, and
-//! is not narrowed by the rule otherwise.
+//! With the rule `{ property = "team" }`, a client that connects with `team=red` sees the topics with the
+//! property `team=red`. A client without a `team` property sees no topics if the rule is `required`;
+//! otherwise the rule is skipped.
 
 use weir_plugin_api::{Config, Error, Request, Set, TopicLister, Topics, export};
 
-/// What a client must be, to see a topic.
+/// Limits each client to the topics whose properties match its own.
 #[derive(Config)]
 struct TenantLister {
-    /// Every one of them must hold.
+    /// The rules. A topic is visible only if it satisfies all of them.
     #[config(default)]
     rules: Vec<Rule>,
 }
 
-/// A property in which client and topic must agree.
+/// A property that must have the same value on the client and the topic.
 #[derive(Config)]
 struct Rule {
-    /// The property of the client.
+    /// The name of the client's property.
     property: String,
-    /// The property of the topic, if it has another name.
+    /// The name of the topic's property, if it differs from the client's.
     topic_property: Option<String>,
-    /// Whether a client without it sees nothing.
+    /// If true, a client without the property sees no topics. If false, the rule is skipped for such a
+    /// client.
     #[config(default = true)]
     required: bool,
 }

@@ -1,17 +1,17 @@
-//! What a hand-written encoder puts into a batch comes out of it.
+//! Round-trip tests of the batch reader against an independent encoder.
 
 use super::*;
 
-/// All rows, as if a constant declared two fields.
+/// Returns all rows, treating the first two fields as declared.
 fn rows(batch: &Batch) -> Vec<Read<'_>> {
     let declared = Box::leak(Box::new(batch.declared(2)));
-    // SAFETY: it has so many.
+    // SAFETY: every index is below the batch's length.
     (0..batch.len() as usize)
         .map(|row| Read(unsafe { batch.row(declared, row - row % 3, row % 3) }))
         .collect()
 }
 
-/// A row by slots.
+/// A row that is read by slot number.
 struct Read<'a>(Row<'a>);
 
 impl<'a> Read<'a> {
@@ -32,12 +32,12 @@ fn place(slot: usize) -> Place {
     if slot < 2 { Place::Declared(slot) } else { Place::Added(slot) }
 }
 
-/// So many fields: a property as text, one as a number, and so on.
+/// Returns `n` fields, alternating between text and number properties.
 fn properties(n: usize) -> Fields {
     [Field::Property("a"), Field::Number("b")].into_iter().cycle().take(n).fold(Fields::NONE, Fields::and)
 }
 
-/// A column as the contract draws it.
+/// A column in the format of the contract.
 struct Written {
     slot: u16,
     kind: u8,
@@ -47,7 +47,7 @@ struct Written {
     data: Vec<u8>,
 }
 
-/// Texts (or bytes) with a presence bit each.
+/// Builds a text or bytes column with a presence bitmap.
 fn column(slot: u16, kind: u8, cells: &[Option<&str>]) -> Written {
     let mut presence = vec![0; cells.len().div_ceil(8)];
     let (mut offsets, mut data) = (vec![0], Vec::new());
@@ -66,7 +66,7 @@ fn numbers(slot: u16, cells: &[i64]) -> Written {
     Written { slot, kind: I64, flags: ALL_PRESENT, presence: Vec::new(), offsets: Vec::new(), data }
 }
 
-/// The block of bytes, with a gap before each section.
+/// Encodes a batch, leaving a gap before each section.
 fn encode(n: u32, columns: &[Written]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.extend_from_slice(&LAYOUT.to_le_bytes());
@@ -99,7 +99,7 @@ fn encode(n: u32, columns: &[Written]) -> Vec<u8> {
     bytes
 }
 
-/// Reads a batch from an address of each parity, as a `list<u8>` may have any.
+/// Reads a batch from both an even and an odd address, because a `list<u8>` can have any alignment.
 #[track_caller]
 fn check(fields: usize, n: u32, columns: &[Written], rows: impl Fn(&Batch)) {
     let bytes = encode(n, columns);
@@ -107,7 +107,7 @@ fn check(fields: usize, n: u32, columns: &[Written], rows: impl Fn(&Batch)) {
         let mut shifted = vec![0; shift];
         shifted.extend_from_slice(&bytes);
         let mut batch = Batch::new(&properties(fields));
-        // SAFETY: `encode` writes a batch, and `shifted` outlives it.
+        // SAFETY: `encode` writes a valid batch, and `shifted` outlives the reader.
         unsafe { batch.read(shifted.as_ptr().add(shift), bytes.len()) }.unwrap();
         assert_eq!(batch.len(), n);
         rows(&batch);
@@ -115,7 +115,7 @@ fn check(fields: usize, n: u32, columns: &[Written], rows: impl Fn(&Batch)) {
 }
 
 #[test]
-fn missing_and_empty_are_told_apart() {
+fn missing_and_empty_cells_are_distinct() {
     let cells = [Some("us"), None, Some(""), Some("grüße")];
     check(1, 4, &[column(0, UTF8, &cells)], |batch| {
         let read: Vec<Option<&str>> = rows(batch).iter().map(|row| row.text(0)).collect();
@@ -124,7 +124,7 @@ fn missing_and_empty_are_told_apart() {
 }
 
 #[test]
-fn presence_goes_on_beyond_a_byte() {
+fn presence_bitmap_spans_several_bytes() {
     let texts: Vec<String> = (0..300).map(|row| "x".repeat(row % 7)).collect();
     let cells: Vec<Option<&str>> =
         texts.iter().enumerate().map(|(row, text)| (row % 3 != 1).then_some(text.as_str())).collect();
@@ -135,7 +135,7 @@ fn presence_goes_on_beyond_a_byte() {
 }
 
 #[test]
-fn numbers_are_read_whole() {
+fn numbers_keep_all_64_bits() {
     let cells = [0, -1, i64::MIN, i64::MAX];
     check(2, 4, &[numbers(1, &cells)], |batch| {
         let read: Vec<Option<i64>> = rows(batch).iter().map(|row| row.number(1)).collect();
@@ -144,7 +144,7 @@ fn numbers_are_read_whole() {
 }
 
 #[test]
-fn missing_and_zero_are_told_apart() {
+fn missing_and_zero_are_distinct() {
     check(1, 3, &[Written { flags: 0, presence: vec![0b101], ..numbers(0, &[0, 0, 7]) }], |batch| {
         let read: Vec<Option<i64>> = rows(batch).iter().map(|row| row.number(0)).collect();
         assert_eq!(read, [Some(0), None, Some(7)]);
@@ -152,7 +152,7 @@ fn missing_and_zero_are_told_apart() {
 }
 
 #[test]
-fn a_constant_is_every_rows() {
+fn constant_column_applies_to_every_row() {
     let mut topic = column(0, UTF8, &[Some("persistent://a/b/c")]);
     topic.flags = CONSTANT | ALL_PRESENT;
     check(1, 1000, &[topic], |batch| {
@@ -162,7 +162,7 @@ fn a_constant_is_every_rows() {
 }
 
 #[test]
-fn declared_properties_have_a_cell_for_each_row_however_they_were_sent() {
+fn declared_properties_have_a_cell_per_row_in_every_encoding() {
     let constant = |column| Written { flags: CONSTANT | ALL_PRESENT, ..column };
     let each = Written { flags: 0, presence: vec![0b1101], ..numbers(1, &[0, 0, 7, 8]) };
     for (columns, texts, wholes) in [
@@ -194,7 +194,7 @@ fn declared_properties_have_a_cell_for_each_row_however_they_were_sent() {
 }
 
 #[test]
-fn a_column_that_is_not_there_is_missing() {
+fn absent_column_reads_as_missing() {
     check(3, 1, &[column(1, UTF8, &[Some("x")])], |batch| {
         let row = &rows(batch)[0];
         assert_eq!((row.text(0), row.text(1), row.bytes(2), row.number(2)), (None, Some("x"), None, None));
@@ -202,7 +202,7 @@ fn a_column_that_is_not_there_is_missing() {
 }
 
 #[test]
-fn a_column_of_another_type_is_missing() {
+fn column_of_another_type_reads_as_missing() {
     check(2, 1, &[column(0, BYTES, &[Some("x")]), numbers(1, &[7])], |batch| {
         let row = &rows(batch)[0];
         assert_eq!((row.text(0), row.bytes(0), row.number(0)), (None, Some(&b"x"[..]), None));
@@ -211,18 +211,18 @@ fn a_column_of_another_type_is_missing() {
 }
 
 #[test]
-fn a_column_of_a_later_minor_is_passed_over() {
+fn unknown_slot_is_ignored() {
     check(1, 1, &[column(9, UTF8, &[Some("later")]), column(0, UTF8, &[Some("x")])], |batch| {
         assert_eq!(rows(batch)[0].text(0), Some("x"));
     });
 }
 
 #[test]
-fn nothing_is_left_of_the_batch_before() {
+fn previous_batch_leaves_no_columns() {
     let first = encode(1, &[column(0, UTF8, &[Some("old")])]);
     let second = encode(1, &[]);
     let mut batch = Batch::new(&properties(1));
-    // SAFETY: `encode` writes batches, and both outlive it.
+    // SAFETY: `encode` writes valid batches, and both outlive the reader.
     unsafe {
         batch.read(first.as_ptr(), first.len()).unwrap();
         batch.read(second.as_ptr(), second.len()).unwrap();
@@ -231,7 +231,7 @@ fn nothing_is_left_of_the_batch_before() {
 }
 
 #[test]
-fn a_batch_of_another_major_is_refused() {
+fn unknown_layout_version_is_rejected() {
     let mut bytes = encode(1, &[]);
     bytes[0] = 2;
     let mut batch = Batch::new(&properties(0));
