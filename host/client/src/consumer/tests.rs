@@ -149,7 +149,7 @@ async fn corrupt_entry_is_reported_and_delivery_continues() {
     peer.send_entry(message(7, &[]), &broken).await;
     peer.send_entry(message(8, &[]), &write(&metadata(), b"y")).await;
     let error = soon(consumer.receive()).await.unwrap_err();
-    let text = format!("cannot decode entry 5:7 of {TOPIC}: the entry has crc32c");
+    let text = format!("cannot decode entry 5:7 of {TOPIC}: the entry's crc32c is");
     assert!(error.to_string().starts_with(&text), "{error}");
     assert_eq!(soon(consumer.receive()).await.unwrap().payload, "y");
 }
