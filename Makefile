@@ -1,34 +1,34 @@
-# Two targets are all a newcomer needs: `make run` and `make test`. The others are their parts.
+# The main targets are `make run` and `make test`. Most of the others are their prerequisites.
 #
-# Everything that is built or installed lands in target/: nothing on the machine changes but the
-# wasm32-wasip2 target of the Rust toolchain.
+# Everything is built or installed under target/. The only other change to the machine is the wasm32-wasip2
+# target of the Rust toolchain.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-# Guests are cdylibs of their own profile (plugins/guests.mk): neither tests nor documentation are in them.
+# Guests are cdylibs with their own profile (plugins/guests.mk). They have no tests or documentation.
 WITHOUT_GUESTS = $(addprefix --exclude ,$(guest_samples) $(addprefix guest-,$(guest_tests) $(guest_benches)))
 TOOLS := $(TARGET)/tools
 DENY_VERSION := 0.20.2
-# Only a weir for tests can be told to stop at a step of an offload.
+# Only a test build of weir has fault points, which stop it at a given offload step.
 FOR_TESTS := --features weir/fault-points
 WEIR := $(TARGET)/debug/weir
 
-# Milliseconds. A case that fails by waiting in vain does so again at each step of making it smaller.
+# In milliseconds. A case that fails by timing out would wait again at every shrinking step.
 export PROPTEST_MAX_SHRINK_TIME ?= 60000
 
 .DEFAULT_GOAL := help
 
 .PHONY: help
-help: ## what can be made
+help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 include plugins/guests.mk
 
 .PHONY: build
-build: ## the host
+build: ## build the host
 	cargo build --locked -p weir
 
 .PHONY: build-for-tests
@@ -36,27 +36,27 @@ build-for-tests:
 	cargo build --locked -p weir $(FOR_TESTS)
 
 .PHONY: run
-run: build samples ## build weir and the samples, start it on its embedded store (ARGS="--set …")
+run: build samples ## build weir and the samples, and start it with the embedded store (ARGS="--set …")
 	$(WEIR) serve --data data --plugins plugins $(ARGS)
 
 # --- checks, the quick ones first -------------------------------------------------------------------
 
 .PHONY: test
-test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool pulsar-clients pulsar-broker build-for-tests ## install what the tests need, run every check and every test
+test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool pulsar-clients pulsar-broker build-for-tests ## install the test dependencies, then run all checks and tests
 	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: test-full
-test-full: test ## the same, then the subscription model tests with many more cases
+test-full: test ## run `make test`, then the subscription model tests with many more cases
 	PROPTEST_CASES=$(or $(CASES),400) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- \
 		tests::model:: tests::several::
 
-# The older test drivers in Python, Go and Java are not linted.
+# The other test drivers in Python, Go and Java are not linted.
 LINTED_PYTHON := tests/python/rocketmq_client.py
 LINTED_JAVA := tests/java/Traced.java
 LINTED_SHELL := tests/promtool/install
 
 .PHONY: lint
-lint: $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready ## linters for the code that is not Rust
+lint: $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
 	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
@@ -80,12 +80,12 @@ doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps $(WITHOUT_GUESTS)
 
 .PHONY: deny
-deny: $(TOOLS)/bin/cargo-deny-$(DENY_VERSION) ## licences, banned crates, sources
+deny: $(TOOLS)/bin/cargo-deny-$(DENY_VERSION) ## check licences, banned crates and sources
 	cargo fetch --locked --quiet
 	$< --offline check licenses bans sources
 
 .PHONY: advisories
-advisories: $(TOOLS)/bin/cargo-deny-$(DENY_VERSION) ## known vulnerabilities of dependencies (needs the network)
+advisories: $(TOOLS)/bin/cargo-deny-$(DENY_VERSION) ## check dependencies for known vulnerabilities (needs network access)
 	$< check advisories
 
 $(TOOLS)/bin/cargo-deny-$(DENY_VERSION):
@@ -94,13 +94,13 @@ $(TOOLS)/bin/cargo-deny-$(DENY_VERSION):
 	rm -rf $(TOOLS)/build
 
 .PHONY: fuzz
-fuzz: guests ## decoders of foreign bytes, each for FUZZ_SECONDS=60
+fuzz: guests ## fuzz the decoders of untrusted input, each for FUZZ_SECONDS=60
 	WEIR_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- fuzz
 
 # --- real clients and real data ---------------------------------------------------------------------
 
 .PHONY: python
-python: $(TARGET)/python/.ready ## the stock Python clients and the flights data set
+python: $(TARGET)/python/.ready ## install the stock Python clients and the flights data set
 
 $(TARGET)/python/.ready: tests/python/requirements.txt
 	rm -rf $(@D)
@@ -108,12 +108,12 @@ $(TARGET)/python/.ready: tests/python/requirements.txt
 	$(@D)/bin/pip install --quiet --no-deps -r tests/python/requirements.txt
 	touch $@
 
-# Stock RocketMQ clients: the oldest that weir is for, the newest of each line, and the last that sends class
-# filters. They need Java 11 or later.
+# Stock RocketMQ clients: the oldest supported one, the newest of each major version, and the last that
+# uploads class filters. They need Java 11 or later.
 ROCKETMQ_CLIENTS := 4.2.0 4.9.8 5.1.0 5.4.0
 
 .PHONY: java
-java: $(ROCKETMQ_CLIENTS:%=$(TARGET)/java/%/.ready) ## the stock RocketMQ Java clients
+java: $(ROCKETMQ_CLIENTS:%=$(TARGET)/java/%/.ready) ## install the stock RocketMQ Java clients
 
 $(TARGET)/java/%/.ready: tests/java/pom.xml tests/java/Client.java
 	rm -rf $(@D)
@@ -121,11 +121,11 @@ $(TARGET)/java/%/.ready: tests/java/pom.xml tests/java/Client.java
 	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/java/Client.java
 	touch $@
 
-# Real RocketMQ brokers: the last version that had a filter server of its own, and the newest.
+# Real RocketMQ brokers: the last version with its own filter server, and the newest.
 ROCKETMQ_BROKERS := 4.2.0 5.4.0
 
 .PHONY: rocketmq
-rocketmq: $(ROCKETMQ_BROKERS:%=$(TARGET)/rocketmq/%/.ready) ## real RocketMQ brokers, for tests of weir beside and in front of them
+rocketmq: $(ROCKETMQ_BROKERS:%=$(TARGET)/rocketmq/%/.ready) ## install real RocketMQ brokers, to test weir as their filter server and proxy
 
 $(TARGET)/rocketmq/%/.ready: tests/rocketmq/pom.xml
 	rm -rf $(@D)
@@ -133,44 +133,45 @@ $(TARGET)/rocketmq/%/.ready: tests/rocketmq/pom.xml
 	touch $@
 
 .PHONY: go
-go: $(TARGET)/go/client ## the stock RocketMQ Go client
+go: $(TARGET)/go/client ## build the stock RocketMQ Go client
 
 $(TARGET)/go/client: tests/go/main.go tests/go/go.sum
 	cd tests/go && go build -o $(abspath $@) .
 
-# An S3 server that keeps what it is given in a folder. Two minutes to build, once.
+# An S3 server that stores objects in a directory. The first build takes two minutes.
 VERSITYGW_VERSION := v1.8.0
 
 .PHONY: s3
-s3: $(TOOLS)/bin/versitygw ## a real S3 server, for tests of offload
+s3: $(TOOLS)/bin/versitygw ## install a real S3 server, for offload tests
 
 $(TOOLS)/bin/versitygw:
 	GOBIN=$(abspath $(@D)) go install -ldflags="-s -w" github.com/versity/versitygw/cmd/versitygw@$(VERSITYGW_VERSION)
 
-# Azure Blob Storage as Microsoft emulates it.
+# Microsoft's emulator of Azure Blob Storage.
 AZURITE_VERSION := 3.35.0
 
 .PHONY: azure
-azure: $(TOOLS)/azurite/.ready ## Azure's emulator, for tests of offload
+azure: $(TOOLS)/azurite/.ready ## install the Azure emulator, for offload tests
 
 $(TOOLS)/azurite/.ready:
 	npm install --prefix $(@D) --no-fund --no-audit --loglevel=error azurite@$(AZURITE_VERSION)
 	touch $@
 
 .PHONY: promtool
-promtool: $(TOOLS)/bin/promtool ## Prometheus' checker, for tests of /metrics
+promtool: $(TOOLS)/bin/promtool ## install Prometheus' promtool, for tests of /metrics
 
 $(TOOLS)/bin/promtool:
 	tests/promtool/install $(abspath $@)
 
-# Stock Pulsar clients, each built once into a small program that tests drive: the newest Java client and an old
-# one, Go, and the Rust crate, which has a lock file of its own. The Python one is there already. And `pulsar-admin`.
+# Stock Pulsar clients, each built once into a small driver program for the tests: the newest Java client, an
+# old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
+# installs the Python client.
 PULSAR_CLIENTS := java-4.2.4/.ready java-2.10.6/.ready go rust tools-4.0.8/.ready tools-5.0.1/.ready
 
 .PHONY: pulsar-clients
-pulsar-clients: python $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## the stock Pulsar clients of every language
+pulsar-clients: python $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
 
-# The old one has no schemas of today, and its admin client is not tried.
+# The old Java client lacks the current schema support, and its admin client is not tested.
 $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsar/java/*.java)
 	rm -rf $(@D)
 	mvn -q -B -f $< -Dpulsar=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
@@ -187,55 +188,55 @@ $(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/T
 $(TARGET)/pulsar/go: $(wildcard tests/pulsar/go/*)
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) .
 
-# Its build needs protoc, which the Python packages bring.
+# The build needs protoc, which the Python packages provide.
 $(TARGET)/pulsar/rust: $(wildcard tests/pulsar/rust/Cargo.* tests/pulsar/rust/src/*) $(TARGET)/python/.ready
 	PROTOC=$(abspath $(TARGET)/python/bin/python-grpc-tools-protoc) \
 		cargo build --locked --manifest-path tests/pulsar/rust/Cargo.toml --target-dir $(TARGET)/pulsar/rust-build
 	cp $(TARGET)/pulsar/rust-build/debug/pulsar-client $@
 
-# A real Pulsar broker, which tests, recordings and benchmarks start.
+# A real Pulsar broker, started by tests, recordings and benchmarks.
 .PHONY: pulsar-broker
-pulsar-broker: $(TARGET)/pulsar/broker/classpath ## a real Pulsar broker, for tests of weir's client and of what weir answers
+pulsar-broker: $(TARGET)/pulsar/broker/classpath ## install a real Pulsar broker, to test weir's client and compare weir's responses
 
 $(TARGET)/pulsar/broker/classpath: tests/pulsar/broker/pom.xml
 	mkdir -p $(@D)
 	mvn -q -B -f $< dependency:build-classpath -Dmdep.outputFile=$(abspath $@)
 
-# --- what tests write -------------------------------------------------------------------------------
+# --- files generated by tests -------------------------------------------------------------------------
 
 WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it --
 
 .PHONY: compatibility
-compatibility: guests pulsar-clients build-for-tests ## docs/clients.md: what stock clients can do, as they try it now
+compatibility: guests pulsar-clients build-for-tests ## regenerate docs/clients.md by running the stock clients
 	$(WRITE) compatibility::
 
 .PHONY: reference
-reference: build-for-tests ## what weir answers where a real Pulsar answers something else (tests/pulsar/broker/answers.txt)
+reference: build-for-tests ## regenerate the differences between weir's and Pulsar's responses (tests/pulsar/broker/answers.txt)
 	$(WRITE) reference::
 
 .PHONY: record-pulsar
-record-pulsar: pulsar-clients pulsar-broker ## asks a real Pulsar, started for it, all of it again; then come the two above
+record-pulsar: pulsar-clients pulsar-broker ## start a real Pulsar and record its responses again; then run `make compatibility reference`
 	addresses=$$(tests/pulsar/broker/start $(TARGET)/pulsar/broker); \
 	trap 'kill $$(cat $(TARGET)/pulsar/broker/pid)' EXIT; \
 	WEIR_TESTS_BROKER="$$addresses" $(WRITE) reference:: compatibility::
 
-# --- measuring --------------------------------------------------------------------------------------
+# --- benchmarks ---------------------------------------------------------------------------------------
 
 .PHONY: bench-rocketmq
-bench-rocketmq: guests rocketmq ## weir and RocketMQ's own filter server, beside one broker
+bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter server on the same broker
 	cargo build --locked --release -p weir
 	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench filter_server
 
-# One selection of packages, that of `make test`: wasmtime is built once for all of it. A bar that is not
-# held fails the run, after all of it has been printed.
+# Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
+# the run after all results have been printed.
 BENCHES := judge chain evaluate register append archive object listing loopback many neighbour siblings start swaps
 
 .PHONY: bench
-bench: bench-guests python s3 ## benchmarks: ratios measured side by side in one run
+bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run
 	cargo build --locked --release -p weir
 	cargo bench --locked --workspace $(WITHOUT_GUESTS) --no-fail-fast $(addprefix --bench ,$(BENCHES))
 
 .PHONY: bench-pulsar
-bench-pulsar: bench-guests pulsar-broker ## weir beside a real Pulsar, started for it: ten minutes
+bench-pulsar: bench-guests pulsar-broker ## start a real Pulsar and compare weir with it (ten minutes)
 	cargo build --locked --release -p weir
 	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench beside

@@ -1,13 +1,14 @@
-# Builds every guest once in each form (`make guests`), and the samples that `make run` puts in
-# force (`make samples`). Included by the root Makefile; stands alone too: `make -f plugins/guests.mk guests`.
+# Builds every guest as a native library and as a component (`make guests`), and the samples that `make run`
+# activates (`make samples`). Included by the root Makefile, and also usable alone: `make -f plugins/guests.mk
+# guests`.
 #
-# Two calls of cargo, one for each form: cargo knows what is up to date, so both cost little the second
-# time. An artifact is copied only when its bytes differ: the host takes a changed file for news.
+# There is one cargo call per artifact type. Both are cheap when nothing has changed. An artifact is copied
+# only if its content differs, because weir reloads a changed file.
 
 guest_samples := late-flights tenant-lister
-# Only measuring needs these, as components: they take their time to build.
+# Components that only the benchmarks need. They are slow to build.
 guest_benches := bulky
-# Only tests need these; their packages are named guest-…, their artifacts not.
+# Guests that only the tests need. Their packages have the prefix guest-, but their artifacts do not.
 guest_tests   := $(filter-out $(guest_benches),$(notdir $(patsubst %/Cargo.toml,%,$(wildcard tests/guests/*/Cargo.toml))))
 
 guest_packages = $(addprefix -p ,$(guest_samples) $(addprefix guest-,$(guest_tests)))
@@ -37,8 +38,8 @@ bench-guests: guests
 		copy "$$target/$(guest_wasm)/guest/$$file.wasm" "$$target/guests/$$name.wasm" || exit 1; \
 	done
 
-# One of each form, into the drop folder: the filter as a component, the lister as a native library. Only
-# these two are built: who runs weir needs no guest of the tests.
+# Copies one artifact of each type into the plugin directory: the filter as a component and the lister as a
+# native library. The test guests are not built, because running weir does not need them.
 samples: guest-target
 	cargo build --locked --profile guest -p tenant-lister
 	cargo build --locked --profile guest -p late-flights --target $(guest_wasm)

@@ -1,4 +1,4 @@
-//! The names of an answer, in a few pieces of memory.
+//! Topic names of a response, stored in a few pooled buffers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use serde::{Serialize, Serializer};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Names of topics in the order of an answer. Cloning costs a reference count.
+/// Topic names in response order. Cloning only increments a reference count.
 ///
-/// As long as one clone is there, so is what the names take of `listing.memory`.
+/// The names count against `listing.memory` until the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct Names {
     inner: Arc<Inner>,
@@ -17,35 +17,35 @@ pub struct Names {
 
 #[derive(Default)]
 struct Inner {
-    /// One behind the other, as they were written side by side.
+    /// Consecutive buffers, one per parallel writer.
     buffers: Vec<Buffer>,
-    /// Where the buffers go back to.
+    /// The pool that the buffers return to.
     pool: Option<Arc<Pool>>,
-    /// What they take, of what all answers may.
+    /// The names' share of the response memory budget.
     _room: Option<OwnedSemaphorePermit>,
 }
 
-/// Names being written.
+/// A buffer of names.
 #[derive(Default)]
 pub(crate) struct Buffer {
-    /// Joined with commas, as the hash takes them.
+    /// The names joined by commas, as the hash requires.
     pub(crate) joined: String,
-    /// Where each ends.
+    /// The end offset of each name.
     pub(crate) ends: Vec<usize>,
 }
 
-/// Buffers to be used again. Memory fresh from the system has to be cleared first, which takes longer than
-/// writing names into it.
+/// Pool of reusable buffers. Fresh memory from the OS must be zeroed first, which takes longer than writing
+/// the names.
 #[derive(Default)]
 pub(crate) struct Pool {
     free: Mutex<Vec<Buffer>>,
 }
 
-/// How many buffers are kept, and the largest one, in bytes of names.
+/// Maximum number of pooled buffers, and maximum capacity of one in bytes.
 const KEPT: usize = 8;
 const LARGEST_KEPT: usize = 4 << 20;
 
-/// Buffers up to this size are as good as small ones, in bytes of names.
+/// A pooled buffer up to this capacity, in bytes, may serve any smaller request.
 const SMALL: usize = 16 << 10;
 
 impl Buffer {
@@ -60,8 +60,8 @@ impl Buffer {
 }
 
 impl Pool {
-    /// An empty buffer with room for names of so many bytes, commas included, and not for many times as much: that would
-    /// not be counted.
+    /// Returns an empty buffer for `names` names of `bytes` bytes in total, including commas. A much larger
+    /// buffer is not reused, because its excess capacity would not be accounted for.
     pub(crate) fn take(&self, names: usize, bytes: usize) -> Buffer {
         let fits = bytes..=bytes.saturating_mul(4).max(SMALL);
         let mut free = self.free.lock();
@@ -81,7 +81,7 @@ impl Pool {
         buffer.joined.clear();
         buffer.ends.clear();
         let mut free = self.free.lock();
-        // What is wanted now is more like what was wanted last.
+        // Evict the oldest buffer, because recent sizes better predict future ones.
         let oldest = (free.len() == KEPT).then(|| free.remove(0));
         free.push(buffer);
         drop(free);
@@ -102,27 +102,27 @@ impl Names {
         Self { inner: Arc::new(Inner { buffers, pool: Some(pool), _room: Some(room) }) }
     }
 
-    /// How many there are.
+    /// Returns the number of names.
     pub fn len(&self) -> usize {
         self.inner.buffers.iter().map(|buffer| buffer.ends.len()).sum()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no names.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many bytes they have together, a byte more for each.
+    /// Returns the total length of the names, plus one byte for each.
     pub fn bytes(&self) -> usize {
         self.inner.buffers.iter().map(|buffer| buffer.joined.len()).sum::<usize>() + 1
     }
 
-    /// The names, in order.
+    /// Iterates over the names in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> + Clone {
         self.inner.buffers.iter().flat_map(Buffer::iter)
     }
 
-    /// The names, each by itself.
+    /// Copies the names into separate strings.
     pub fn to_vec(&self) -> Vec<String> {
         self.iter().map(str::to_owned).collect()
     }

@@ -1,13 +1,14 @@
-//! Patterns as clients send them: regular expressions of Java, matched with a topic's whole base name
-//! without its domain.
+//! Topic patterns from clients: Java regular expressions, matched against a topic's whole base name without
+//! its domain.
 //!
-//! Pulsar compiles them with RE2/J and falls back to the JDK. Neither is Rust's `regex`; [`translate`]
-//! writes what means the same in both and refuses the rest as *inexact*, because an answer that calls
-//! itself filtered is taken at its word. What is inexact here is left to the client, which has the
-//! original at hand.
+//! Pulsar compiles them with RE2/J and falls back to the JDK. Both differ from Rust's `regex`. [`translate`]
+//! converts the constructs that have the same meaning and rejects the rest as *inexact*, because clients
+//! trust a response that is marked as filtered. An inexact pattern is left to the client, which has the
+//! original engine.
 //!
-//! Names lie in order, so what a pattern begins with literally is found by two searches. What follows is
-//! mostly `.*`, which needs no engine; else the engine sees what the two searches have left.
+//! Names are sorted, so two binary searches find the range with the pattern's literal prefix. The rest of the
+//! pattern is usually `.*`, which needs no regex engine. Otherwise the engine checks only the names in that
+//! range.
 
 mod translate;
 
@@ -17,52 +18,51 @@ use regex_syntax::hir::{Capture, Dot, Hir, HirKind, Look};
 
 use translate::translate;
 
-/// The most memory that one compiled pattern may take, in bytes. It also bounds the time to compile one,
-/// to a few milliseconds.
+/// Memory limit of one compiled pattern, in bytes. It also limits compilation to a few milliseconds.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 
-/// The longest pattern that is read, in bytes: of listers, since clients' are bounded by
+/// Maximum length of a pattern, in bytes. This matters for listers, because clients' patterns are limited by
 /// `listing.pattern-max-length` ([`length`]).
 const MAX_BYTES: usize = 64 << 10;
 
 const SEPARATOR: &str = "://";
 
-/// A pattern that can be applied exactly, planned.
+/// A pattern that can be applied exactly, split into a prefix and a matcher.
 #[derive(Clone, Debug)]
 pub(crate) struct Pattern {
-    /// What every match begins with.
+    /// The prefix of every match.
     prefix: Vec<u8>,
     rest: Rest,
 }
 
-/// What has to follow the prefix.
+/// The condition on a name that has the prefix.
 #[derive(Clone, Debug)]
 enum Rest {
-    /// Whatever it is: `.*`
+    /// Anything may follow: `.*`.
     Anything,
-    /// This, to the end.
+    /// The rest of the name must match this.
     Matching(Regex),
-    /// This, of the whole name: it looks at what stands before it.
+    /// The whole name must match this, because the rest depends on the preceding text.
     Whole(Regex),
 }
 
-/// Why a pattern is not applied.
+/// Reason that a pattern is not applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PatternError {
-    /// It may be a good one, but cannot be applied here with the same meaning.
+    /// The pattern may be valid, but cannot be applied with the same meaning as in Java.
     #[error("it cannot be applied exactly: {0}")]
     Inexact(String),
-    /// It is no regular expression.
+    /// The pattern is not a valid regular expression.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl Pattern {
-    /// Plans a pattern, its domain dropped.
+    /// Compiles a pattern after removing its domain.
     pub(crate) fn new(text: &str) -> Result<Self, PatternError> {
         if text.len() > MAX_BYTES {
             let len = text.len();
-            return Err(PatternError::Inexact(format!("it has {len} bytes, at most {MAX_BYTES} are read")));
+            return Err(PatternError::Inexact(format!("it has {len} bytes; the limit is {MAX_BYTES}")));
         }
         let text = without_domain(text)?;
         let translated = translate(&text)?;
@@ -77,13 +77,13 @@ impl Pattern {
         let common = common.longest_common_prefix().unwrap_or_default().to_vec();
         let mut items = Vec::new();
         flatten(hir, &mut items);
-        // Matches are whole: what asks for the ends at the ends asks for nothing.
+        // The whole name is matched, so anchors at either end are redundant.
         let starts = items.iter().take_while(|item| *item.kind() == HirKind::Look(Look::Start)).count();
         items.drain(..starts);
         while items.last().is_some_and(|item| *item.kind() == HirKind::Look(Look::End)) {
             items.pop();
         }
-        // Literals that a group held apart become one.
+        // `Hir::concat` merges literals that groups had separated.
         let (prefix, rest) = match Hir::concat(items).into_kind() {
             HirKind::Literal(literal) => (literal.0.to_vec(), Hir::empty()),
             HirKind::Concat(items) => {
@@ -100,7 +100,8 @@ impl Pattern {
         if is_anything(&rest) {
             return Ok(Self { prefix, rest: Rest::Anything });
         }
-        // The engine's prefix may reach further than a literal's: `a(bc|bd)` begins with `ab`.
+        // The extracted prefix may be longer than the leading literal: every match of `a(bc|bd)` starts with
+        // `ab`.
         if common.len() > prefix.len() || !rest.properties().look_set().is_empty() {
             let prefix = if common.len() > prefix.len() { common } else { prefix };
             return Ok(Self { prefix, rest: Rest::Whole(compile(text)?) });
@@ -108,31 +109,31 @@ impl Pattern {
         Ok(Self { prefix, rest: Rest::Matching(compile(&rest.to_string())?) })
     }
 
-    /// What every match begins with, as bytes: it may end within a character.
+    /// Returns the prefix of every match, as bytes, because it may end inside a character.
     pub(crate) fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
-    /// Whether everything that begins with the prefix matches.
+    /// Returns whether every name with the prefix matches.
     pub(crate) fn is_a_range(&self) -> bool {
         matches!(self.rest, Rest::Anything)
     }
 
-    /// Whether a base name without its domain matches, as a whole.
+    /// Returns whether a base name without its domain matches in full.
     pub(crate) fn is_match(&self, name: &str) -> bool {
         if !name.as_bytes().starts_with(&self.prefix) {
             return false;
         }
         match &self.rest {
             Rest::Anything => true,
-            // The prefix is a literal of whole characters.
+            // The prefix is a literal, so it ends on a character boundary.
             Rest::Matching(regex) => name.get(self.prefix.len()..).is_some_and(|rest| regex.is_match(rest)),
             Rest::Whole(regex) => regex.is_match(name),
         }
     }
 }
 
-/// The parts of a concatenation; groups do not matter to whole matches.
+/// Flattens concatenations and capture groups, which do not affect a full match.
 fn flatten(hir: Hir, items: &mut Vec<Hir>) {
     match hir.into_kind() {
         HirKind::Concat(parts) => parts.into_iter().for_each(|part| flatten(part, items)),
@@ -154,7 +155,7 @@ fn kind_to_hir(kind: HirKind) -> Hir {
     }
 }
 
-/// `.*`, greedy or not. Names hold no line breaks.
+/// Returns whether `hir` is `.*`, greedy or lazy. Names contain no line breaks.
 fn is_anything(hir: &Hir) -> bool {
     let dots = [Dot::AnyCharExceptLF, Dot::AnyCharExceptCRLF, Dot::AnyChar].map(Hir::dot);
     match hir.kind() {
@@ -176,14 +177,14 @@ fn compile(text: &str) -> Result<Regex, PatternError> {
         })
 }
 
-/// How long a pattern is without its domain, in UTF-16 units; as sent, if it cannot be dropped.
+/// Returns a pattern's length in UTF-16 units without its domain, or as sent if the domain cannot be removed.
 pub(crate) fn length(text: &str) -> usize {
     let without = without_domain(text);
     without.as_deref().unwrap_or(text).encode_utf16().count()
 }
 
-/// Drops the domain from a pattern as Pulsar does: of the text before `://`, `persistent` or
-/// `non-persistent` at its end; what stands before that is kept, what stands after a second `://` is lost.
+/// Removes the domain from a pattern as Pulsar does. It strips `persistent` or `non-persistent` from the end
+/// of the text before `://`, keeps whatever precedes that, and drops anything after a second `://`.
 ///
 /// Source: Pulsar `TopicList.removeTopicDomainScheme`.
 fn without_domain(text: &str) -> Result<String, PatternError> {
@@ -194,12 +195,12 @@ fn without_domain(text: &str) -> Result<String, PatternError> {
         Some(_) if after.is_empty() => Err(PatternError::Invalid(format!("nothing follows {before}://"))),
         Some(kept) => Ok(format!("{kept}{after}")),
         None => Err(PatternError::Invalid(format!(
-            "its domain is {before:?}, expected persistent or non-persistent"
+            "its domain is {before:?}; expected persistent or non-persistent"
         ))),
     }
 }
 
-/// The sentence of regex's drawing of an error.
+/// Extracts the message from the multi-line error text of `regex`.
 fn last_line(error: &str) -> String {
     let line = error.lines().last().unwrap_or(error);
     line.strip_prefix("error: ").unwrap_or(line).to_owned()

@@ -1,4 +1,4 @@
-//! Properties of a topic, in one piece of memory: there may be millions of topics.
+//! Compact topic properties: one allocation per topic, because there may be millions of topics.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,36 +7,37 @@ use std::sync::Arc;
 use serde::de::{DeserializeSeed, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Properties by key, in the order of the keys. Clones share them. They take their texts' bytes and one or two for each text.
+/// Properties sorted by key. Clones share the data. The overhead is one or two bytes per string.
 ///
-/// Each text lies behind its length, which is written as the character of that number: quickly read, and text.
+/// Each string is prefixed with its length, encoded as the `char` with that code point. This is fast to read
+/// and keeps the buffer valid UTF-8.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties(Arc<str>);
 
 impl Properties {
-    /// Keys and values.
+    /// Iterates over the keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut rest = &*self.0;
         std::iter::from_fn(move || Some((next(&mut rest)?, next(&mut rest)?)))
     }
 
-    /// How many there are.
+    /// Returns the number of properties.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no properties.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The same, to be changed.
+    /// Copies the properties into a map.
     pub fn to_map(&self) -> BTreeMap<String, String> {
         self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 }
 
-/// Numbers from here on are no characters, up to [`SURROGATES_END`].
+/// Start of the surrogate range, up to [`SURROGATES_END`], whose code points are not valid `char`s.
 const SURROGATES: usize = 0xD800;
 const SURROGATES_END: usize = 0xE000;
 
@@ -53,7 +54,7 @@ fn push(text: &str, to: &mut String) {
     let length = text.len();
     let number = if length < SURROGATES { length } else { length + (SURROGATES_END - SURROGATES) };
     let length = u32::try_from(number).ok().and_then(char::from_u32);
-    to.push(length.expect("a property is no longer than a megabyte: its topic's have 64 KiB together"));
+    to.push(length.expect("a property is under 1 MB, because a topic's properties are limited to 64 KiB"));
     to.push_str(text);
 }
 
@@ -68,14 +69,14 @@ impl From<BTreeMap<String, String>> for Properties {
     }
 }
 
-/// As a map.
+/// Serializes as a map.
 impl Serialize for Properties {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.iter())
     }
 }
 
-/// From a map whose keys are in order, as it was written.
+/// Deserializes from a map whose keys are sorted, as serialization writes them.
 impl<'de> Deserialize<'de> for Properties {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Packing)
@@ -84,14 +85,14 @@ impl<'de> Deserialize<'de> for Properties {
 
 struct Packing;
 
-/// Most topics' properties take less, in bytes.
+/// Initial buffer capacity in bytes, enough for the properties of most topics.
 const MOSTLY: usize = 256;
 
 impl<'de> Visitor<'de> for Packing {
     type Value = Properties;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a map of texts")
+        f.write_str("a map of strings")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Properties, A::Error> {
@@ -103,7 +104,7 @@ impl<'de> Visitor<'de> for Packing {
     }
 }
 
-/// Reads a text behind others, without a copy of its own.
+/// Deserializes a string by appending it to the buffer, without an intermediate copy.
 struct Text<'p>(&'p mut String);
 
 impl<'de> DeserializeSeed<'de> for Text<'_> {
@@ -118,7 +119,7 @@ impl Visitor<'_> for Text<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text")
+        f.write_str("a string")
     }
 
     fn visit_str<E>(self, text: &str) -> Result<(), E> {
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_comes_out_as_it_was() {
+    fn encoding_and_serde_round_trip() {
         let long = [0xD7FF, 0xD800, 0xE000, 0x1_0000].map(|length| "x".repeat(length));
         let long: Vec<(&str, &str)> =
             ["a", "b", "c", "d"].into_iter().zip(long.iter().map(|x| &**x)).collect();

@@ -1,11 +1,11 @@
-//! `weir.PropertyEquality`, the lister that answers unless another is configured.
+//! `weir.PropertyEquality`, the default lister.
 
 use std::sync::Arc;
 
 use weir_extension::{Broke, Builtin, ClassName, ListRequest, TopicLister, TopicSet, Topics};
 
-/// Lists the topics that have every property that the client sent, with an equal value; all of them if it
-/// sent none.
+/// Lists the topics that have every property of the request with an equal value, or all topics if it has
+/// none.
 #[derive(Debug)]
 struct PropertyEquality;
 
@@ -17,13 +17,13 @@ impl TopicLister for PropertyEquality {
     }
 }
 
-/// `weir.PropertyEquality`, to be handed to [`Extensions`](weir_extension::Extensions). It takes no
-/// configuration.
+/// Returns `weir.PropertyEquality`, for registration with [`Extensions`](weir_extension::Extensions). It has
+/// no configuration.
 pub fn property_equality() -> Builtin {
     let none = serde_json::json!({ "type": "object", "additionalProperties": false });
     Builtin::lister(class(), |_| Ok(Box::new(PropertyEquality))).with_schema(none)
 }
 
 pub(crate) fn class() -> ClassName {
-    ClassName::new("weir.PropertyEquality").expect("it is a good class name")
+    ClassName::new("weir.PropertyEquality").expect("valid class name")
 }

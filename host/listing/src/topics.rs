@@ -1,4 +1,4 @@
-//! A snapshot of a namespace's topics in one mode, as listers see it: what sets can be made of.
+//! The listers' view of a namespace: a snapshot of its topics in one mode, from which topic sets are built.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,21 +13,21 @@ use crate::config::{MAX_OWN_NAME_BYTES, MAX_OWN_NAMES, MAX_PAGE};
 use crate::index::{Part, Snapshot};
 use crate::pattern::{Pattern, PatternError};
 
-/// A snapshot, and the ids of one mode in it.
+/// A snapshot restricted to the topics of one mode.
 #[derive(Debug)]
 pub(crate) struct View {
     snapshot: Arc<Snapshot>,
     mode: Mode,
-    /// How long one pattern may be matched with the topics.
+    /// Time limit for matching one pattern against the topics.
     patience: Duration,
 }
 
-/// A pattern took too long; what it was is in the message.
+/// Matching a pattern exceeded the time limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the pattern was matched with topics for {} ms and not done (listing.pattern-timeout)", .0.as_millis())]
+#[error("matching the pattern against the topics exceeded {} ms (listing.pattern-timeout)", .0.as_millis())]
 pub(crate) struct TooSlow(Duration);
 
-/// Looks at the clock now and then while a pattern is matched.
+/// Enforces the pattern timeout by checking the clock periodically.
 pub(crate) struct Timer {
     patience: Duration,
     stopwatch: Stopwatch,
@@ -37,16 +37,16 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    /// Names are looked at in lots of so many bytes, of so many steps of an automaton at worst.
+    /// The clock is checked after this many bytes of names, which are at most as many automaton steps.
     const LOT: usize = 4096;
 
     pub(crate) fn new(patience: Duration) -> Self {
         Self { patience, stopwatch: Stopwatch::start(false), spent: Duration::ZERO, work: 0 }
     }
 
-    /// Notes that a name will be looked at.
+    /// Accounts for a name that is about to be matched.
     pub(crate) fn step(&mut self, name: &str) -> Result<(), TooSlow> {
-        // A short one costs something, too.
+        // Each name also has a fixed cost.
         self.work += name.len() + 32;
         if self.work < Self::LOT {
             return Ok(());
@@ -62,7 +62,7 @@ impl View {
         Self { snapshot, mode, patience: crate::config::PATTERN_TIMEOUT }
     }
 
-    /// With another time for a pattern.
+    /// Sets the pattern timeout.
     pub(crate) fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
@@ -75,28 +75,29 @@ impl View {
         self.patience
     }
 
-    /// The segment and rank of an id; `None` if the mode has no such topic.
+    /// Returns the part and rank of an ID, or `None` if the mode has no such topic.
     pub(crate) fn part(&self, id: u32) -> Option<(&Part, u32)> {
         let (part, rank) = self.snapshot.part(id)?;
         (part.range(self.mode).contains(&rank) && !part.gone.contains(rank)).then_some((part, rank))
     }
 
-    /// The full name of an id; `None` if the mode has no such topic.
+    /// Returns the full name of an ID, or `None` if the mode has no such topic.
     pub(crate) fn name(&self, id: u32) -> Option<&str> {
         self.part(id).map(|(part, rank)| part.segment.names.get(rank))
     }
 
-    /// The id of a base topic of this mode.
+    /// Returns the ID of a base topic in this mode.
     pub(crate) fn id(&self, name: &str) -> Option<u32> {
         self.snapshot.id(name).filter(|id| self.part(*id).is_some())
     }
 
-    /// How many topics have the least frequent of some properties, about; 0 if there are none.
+    /// Estimates the number of topics with the rarest of the properties. Returns 0 if there are no
+    /// properties.
     pub(crate) fn fewest(&self, properties: &BTreeMap<String, String>) -> u64 {
         self.snapshot.parts().iter().map(|part| part.segment.postings.fewest(properties)).sum()
     }
 
-    /// The ids that a pattern's literal beginning leaves, by segment and domain.
+    /// Returns the ID ranges that have the pattern's literal prefix, per segment and domain.
     pub(crate) fn candidates(&self, pattern: Option<&Pattern>) -> Vec<std::ops::Range<u32>> {
         let mut ranges = Vec::with_capacity(2 * self.snapshot.parts().len());
         for part in self.snapshot.parts() {
@@ -120,7 +121,7 @@ impl View {
         ranges
     }
 
-    /// Those of `ids` that match.
+    /// Returns the subset of `ids` that matches the pattern.
     pub(crate) fn matches(&self, ids: &RoaringBitmap, pattern: &Pattern) -> Result<RoaringBitmap, TooSlow> {
         let mut timer = Timer::new(self.patience);
         let mut found = RoaringBitmap::new();
@@ -143,10 +144,10 @@ impl View {
     }
 }
 
-/// What full names begin with.
+/// The domain prefixes of full names.
 pub(crate) const DOMAINS: [&str; 2] = ["persistent://", "non-persistent://"];
 
-/// A full name without its domain, which is what patterns are matched with.
+/// Strips the domain from a full name, for matching against patterns.
 pub(crate) fn without_domain(name: &str) -> &str {
     DOMAINS.iter().find_map(|domain| name.strip_prefix(domain)).unwrap_or(name)
 }
@@ -161,8 +162,8 @@ impl Topics for View {
         TopicSet { ranks, names: Arc::default() }
     }
 
-    /// What begins with the pattern's literal beginning is found by two searches. If more follows than `.*`,
-    /// each of those is looked at, at some 0.05 µs; that is given up after `listing.pattern-timeout`.
+    /// Finds the names with the pattern's literal prefix by two binary searches. Unless the rest is `.*`,
+    /// each of them is then matched, at about 0.05 µs per name, until `listing.pattern-timeout`.
     fn matching(&self, pattern: &str) -> Result<TopicSet, String> {
         let pattern = Pattern::new(pattern).map_err(|error: PatternError| error.to_string())?;
         let all = self.snapshot.all(self.mode);
@@ -171,14 +172,14 @@ impl Topics for View {
 
     fn named(&self, names: &[&str]) -> Result<TopicSet, String> {
         if names.len() > MAX_OWN_NAMES {
-            return Err(format!("{} names are too many, at most {MAX_OWN_NAMES} are taken", names.len()));
+            return Err(format!("too many names: {}; the limit is {MAX_OWN_NAMES}", names.len()));
         }
         let mut ranks = RoaringBitmap::new();
         let mut own = BTreeSet::new();
         for name in names {
             if name.len() > MAX_OWN_NAME_BYTES {
                 let len = name.len();
-                return Err(format!("a name has {len} bytes, at most {MAX_OWN_NAME_BYTES} are taken"));
+                return Err(format!("a name has {len} bytes; the limit is {MAX_OWN_NAME_BYTES}"));
             }
             match self.id(name) {
                 Some(id) => {
@@ -192,13 +193,13 @@ impl Topics for View {
         Ok(TopicSet { ranks: Arc::new(ranks), names: Arc::new(own) })
     }
 
-    /// At most [`MAX_PAGE`] names, whatever `limit` says. Each page is entered directly, at the cost of sorting
-    /// what has changed lately and the set's names of its own.
+    /// Returns at most [`MAX_PAGE`] names, regardless of `limit`. Each page is located directly, at the cost
+    /// of sorting the recently changed topics and the set's custom names.
     fn names(&self, of: &TopicSet, start: usize, limit: usize) -> Vec<String> {
         let limit = limit.min(MAX_PAGE);
         let large = self.snapshot.parts().first().map_or(0, |part| part.segment.len());
         let visible = |id: &u32| self.part(*id).is_some();
-        // What is not in the large segment, and before which of its ranks it belongs.
+        // The names outside the large segment, which are merged in by rank.
         let later = of.ranks.range(large..).filter(visible).filter_map(|id| self.name(id));
         let mut extras: Vec<&str> = later.chain(of.names.iter().map(String::as_str)).collect();
         extras.sort_unstable();

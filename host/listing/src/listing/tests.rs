@@ -21,7 +21,7 @@ use crate::property_equality;
 
 type Answering = dyn Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, Broke> + Send + Sync;
 
-/// A lister that does what a test says.
+/// A lister that runs a test's closure.
 struct Scripted(Arc<Answering>);
 
 impl TopicLister for Scripted {
@@ -49,12 +49,12 @@ fn properties(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// A listing by the built-in lister.
+/// Creates a listing with the built-in lister.
 fn listing(config: Config) -> Listing {
     Listing::new(Extensions::with_builtins(vec![property_equality()]), Arc::default(), config)
 }
 
-/// A listing by a lister of the test's.
+/// Creates a listing whose lister runs the closure.
 fn listing_by(
     answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, Broke> + Send + Sync + 'static,
 ) -> Listing {
@@ -82,7 +82,7 @@ fn with_pattern(pattern: &str) -> Query {
     Query { pattern: Some(pattern.to_owned()), ..query(Mode::Persistent, &[]) }
 }
 
-/// Lists, and gives back the local names.
+/// Lists topics and returns their local names.
 async fn local(listing: &Listing, query: Query) -> Vec<String> {
     let answer = listing.list(query).await.unwrap();
     assert_eq!(answer.hash, topic_list_hash(&answer.topics.to_vec()));
@@ -90,8 +90,7 @@ async fn local(listing: &Listing, query: Query) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn all_properties_must_be_equal() {
-    // B01
+async fn builtin_lister_requires_all_properties() {
     let listing = listing(Config::default());
     let index = listing.index();
     put(index, "A", None, &[("env", "prod"), ("region", "west")]);
@@ -110,7 +109,7 @@ async fn all_properties_must_be_equal() {
 }
 
 #[tokio::test]
-async fn pulsar_s_end_to_end_test_has_seven_names() {
+async fn pulsar_end_to_end_example_returns_seven_names() {
     let listing = listing(Config::default());
     let prod = [("env", "prod"), ("region", "us-west")];
     put(listing.index(), "test-topic", Some(3), &prod);
@@ -125,7 +124,7 @@ async fn pulsar_s_end_to_end_test_has_seven_names() {
 }
 
 #[tokio::test]
-async fn flags_and_hashes_follow_the_table() {
+async fn response_flags_and_hash_follow_documented_table() {
     let listing = listing(Config { pattern_max_length: 50, ..Config::default() });
     for name in ["orders", "orders-eu", "orders-us", "x"] {
         put(listing.index(), name, None, &[]);
@@ -148,7 +147,8 @@ async fn flags_and_hashes_follow_the_table() {
         Answer { topics: Names::default(), filtered: true, hash: "00000000".to_owned(), changed: true };
     assert_eq!(none, expected);
 
-    // Exactly 50 UTF-16 units are applied, one more is not, and what has no exact meaning here is not.
+    // A pattern of exactly 50 UTF-16 units is applied. A longer one, or one without an exact translation, is
+    // not.
     let all = listing.list(query(Mode::Persistent, &[])).await.unwrap();
     assert_eq!((all.topics.len(), all.filtered, all.changed), (4, false, true));
     let fits = format!("public/default/orders{}𐀀?", ".?".repeat(13));
@@ -164,7 +164,7 @@ async fn flags_and_hashes_follow_the_table() {
 }
 
 #[tokio::test]
-async fn partitions_match_by_their_base() {
+async fn partitions_match_by_base_name() {
     let listing = listing(Config::default());
     put(listing.index(), "tp", Some(2), &[]);
     put(listing.index(), "tp2", None, &[]);
@@ -173,7 +173,7 @@ async fn partitions_match_by_their_base() {
 }
 
 #[tokio::test]
-async fn a_bad_pattern_is_an_error_and_the_next_request_works() {
+async fn invalid_pattern_fails_only_its_request() {
     let listing = listing(Config::default());
     put(listing.index(), "x", None, &[]);
     let error = listing.list(with_pattern("public/default/(x")).await.unwrap_err();
@@ -185,8 +185,8 @@ async fn a_bad_pattern_is_an_error_and_the_next_request_works() {
 }
 
 #[tokio::test]
-async fn nested_repetitions_are_quick() {
-    // B06 (e); that it ends at all is the test: a backtracking matcher would not.
+async fn nested_repetition_does_not_backtrack() {
+    // The test is that matching terminates. A backtracking matcher would not.
     let listing = listing(Config::default());
     for i in 0..1000 {
         put(listing.index(), &format!("{}{i}", "a".repeat(500)), None, &[]);
@@ -196,8 +196,7 @@ async fn nested_repetitions_are_quick() {
 }
 
 #[tokio::test]
-async fn what_does_not_belong_is_dropped() {
-    // B02
+async fn invalid_and_foreign_names_are_dropped() {
     let listing = listing_by(|_, topics| {
         let own = topics.named(&[
             "persistent://public/default/good",
@@ -223,7 +222,7 @@ async fn what_does_not_belong_is_dropped() {
 }
 
 #[tokio::test]
-async fn ranks_of_another_mode_are_dropped() {
+async fn ranks_of_other_mode_are_dropped() {
     let listing = listing_by(|_, _| Ok(TopicSet::of_ranks((0..1000).collect())));
     put(listing.index(), "p", None, &[]);
     put(listing.index(), "non-persistent://public/default/n", None, &[]);
@@ -233,7 +232,7 @@ async fn ranks_of_another_mode_are_dropped() {
 }
 
 #[tokio::test]
-async fn a_lister_that_breaks_gives_an_error_and_never_a_list() {
+async fn lister_failure_returns_error_and_no_list() {
     let calls = Arc::new(AtomicUsize::new(0));
     let listing = listing_by(move |_, topics| match calls.fetch_add(1, Ordering::Relaxed) {
         0 => Err(Broke { kind: BrokeKind::Error, reason: "no database".to_owned() }),
@@ -254,13 +253,13 @@ async fn a_lister_that_breaks_gives_an_error_and_never_a_list() {
         }
     }
     assert_eq!(kinds, [BrokeKind::Error, BrokeKind::Panic, BrokeKind::BadAnswer]);
-    // An empty answer is an answer.
+    // An empty result is not a failure.
     assert!(local(&listing, query(Mode::Persistent, &[])).await.is_empty());
     assert_eq!(local(&listing, query(Mode::Persistent, &[])).await, ["x"]);
 }
 
 #[tokio::test]
-async fn a_missing_lister_is_an_error_until_it_is_there() {
+async fn missing_lister_is_error_until_registered() {
     let extensions = Extensions::with_builtins(vec![]);
     let config = Config { class: scripted_class(), ..Config::default() };
     let listing = Listing::new(Arc::clone(&extensions), Arc::default(), config);
@@ -278,7 +277,7 @@ async fn a_missing_lister_is_an_error_until_it_is_there() {
 }
 
 #[tokio::test]
-async fn properties_are_bounded() {
+async fn request_properties_are_limited() {
     let listing = listing(Config { max_properties: 2, max_property_length: 4, ..Config::default() });
     let pairs = [("a", "1"), ("b", "2"), ("c", "3")];
     let error = listing.list(query(Mode::Persistent, &pairs)).await.unwrap_err();
@@ -293,7 +292,7 @@ async fn properties_are_bounded() {
 }
 
 #[tokio::test]
-async fn answers_are_bounded() {
+async fn response_topic_count_is_limited() {
     let listing = listing(Config { max_topics: 10, ..Config::default() });
     put(listing.index(), "P", Some(10), &[]);
     listing.list(query(Mode::Persistent, &[])).await.unwrap();
@@ -303,20 +302,21 @@ async fn answers_are_bounded() {
 }
 
 #[tokio::test]
-async fn long_answers_are_made_off_the_caller_s_thread() {
+async fn large_response_is_built_on_blocking_thread() {
     let listing = listing(Config::default());
     put(listing.index(), "P", Some(2 * u32::try_from(MAX_INLINE_NAMES).unwrap()), &[]);
     assert_eq!(local(&listing, with_pattern("public/default/P")).await.len(), 2 * MAX_INLINE_NAMES);
 }
 
-/// Long lists are gone through and written in pieces, side by side where there are places; nobody is to notice.
+/// Large lists are selected and written in chunks, in parallel if permits are free. The result must be the
+/// same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_listings_are_made_in_pieces() {
+async fn chunked_listing_matches_expected_names() {
     let listing = listing(Config::default());
     let name = |number: u32| {
         format!("persistent://public/default/t-{number:06}-{}", "x".repeat(number as usize % 7))
     };
-    // What is looked for is in all pieces, in the first one alone, in the last one alone.
+    // The matching topics are in all chunks, only in the first, or only in the last.
     let all = 0..120_000;
     let has = |number: u32, value: &str| match value {
         "most" => !number.is_multiple_of(50),
@@ -351,14 +351,14 @@ async fn long_listings_are_made_in_pieces() {
     for property in ["most", "first", "last"] {
         check(property, None).await;
     }
-    // With one that was not there before they are written at once.
+    // A newly added topic forces the names to be written in one pass.
     put(listing.index(), &name(300_000), None, &[("most", "yes")]);
     check("most", Some(300_000)).await;
 }
 
-/// Whatever the number of processors.
+/// Covers chunk counts independently of the number of CPUs.
 #[test]
-fn pieces_come_to_the_whole() {
+fn any_chunk_count_gives_same_response() {
     let index = Index::default();
     let name = |number: u32| format!("persistent://public/default/t-{number:06}");
     index.load((0..30_000).map(|number| (TopicName::new(&name(number)).unwrap(), None, properties(&[]))));
@@ -381,7 +381,7 @@ fn pieces_come_to_the_whole() {
     }
 }
 
-/// A lister that tells when it was called and answers when it is let go.
+/// Creates a listing whose lister reports each call and blocks until the sender is dropped.
 fn blocking() -> (Listing, Receiver<ListRequest>, Sender<()>) {
     blocking_with(Config::default())
 }
@@ -391,14 +391,14 @@ fn blocking_with(config: Config) -> (Listing, Receiver<ListRequest>, Sender<()>)
     let (go, wait) = crossbeam_channel::unbounded::<()>();
     let listing = listing_with(config, move |request, topics| {
         tell.send(request.clone()).unwrap();
-        assert!(wait.recv().is_err(), "the test lets go by dropping its end");
+        assert!(wait.recv().is_err(), "the test releases the lister by dropping the sender");
         Ok(topics.all())
     });
     put(listing.index(), "x", None, &[]);
     (listing, told, go)
 }
 
-/// Polls a listing once: it has asked, or joined who has.
+/// Polls a listing once, so that it starts or joins a lister call.
 async fn begin<'a>(
     listing: &'a Listing,
     query: Query,
@@ -412,22 +412,22 @@ async fn begin<'a>(
     future
 }
 
-/// Finds the version of the lister, so that the first poll of a listing gets as far as asking.
+/// Resolves the lister, so that the first poll of a listing reaches the call.
 async fn ready(listing: &Listing) {
     listing.ready().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn equal_listings_in_flight_are_asked_once() {
+async fn equal_requests_in_flight_share_one_call() {
     let (listing, told, go) = blocking();
     ready(&listing).await;
     let pattern = Some("public/default/y".to_owned());
     let first = begin(&listing, query(Mode::Persistent, &[("a", "b|c=d")])).await;
     told.recv().unwrap();
-    // Pattern and hash are each request's own.
+    // The pattern and hash are per request and do not affect coalescing.
     let joined = Query { pattern, ..query(Mode::Persistent, &[("a", "b|c=d")]) };
     let second = begin(&listing, joined).await;
-    // What Pulsar's key takes for the same is another question here, and so is another mode.
+    // Properties that collide in Pulsar's coalescing key are distinct here, and so is a different mode.
     let others = [query(Mode::Persistent, &[("a", "b"), ("c", "d")]), query(Mode::All, &[("a", "b|c=d")])];
     let mut asked_by_others = Vec::new();
     for other in others {
@@ -441,14 +441,14 @@ async fn equal_listings_in_flight_are_asked_once() {
     for other in asked_by_others {
         assert_eq!(other.await.unwrap().topics.len(), 1);
     }
-    assert!(told.is_empty(), "nobody else was asked");
-    // Nothing is kept: the next one asks anew.
+    assert!(told.is_empty(), "no further lister call was made");
+    // Results are not cached, so the next request calls the lister again.
     listing.list(query(Mode::Persistent, &[("a", "b|c=d")])).await.unwrap();
     assert_eq!(told.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_goes_away_strands_nobody() {
+async fn cancelled_leader_does_not_affect_joined_requests() {
     let (listing, told, go) = blocking();
     ready(&listing).await;
     let leader = begin(&listing, query(Mode::Persistent, &[])).await;
@@ -457,11 +457,11 @@ async fn a_leader_that_goes_away_strands_nobody() {
     drop(leader);
     drop(go);
     assert_eq!(joined.await.unwrap().topics.len(), 1);
-    assert!(told.is_empty(), "the asking was not begun again");
+    assert!(told.is_empty(), "the lister was not called again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_just_made_a_topic_is_told_of_it() {
+async fn request_after_topic_creation_includes_new_topic() {
     let (listing, told, go) = blocking();
     ready(&listing).await;
     let before = begin(&listing, query(Mode::Persistent, &[])).await;
@@ -474,7 +474,7 @@ async fn who_has_just_made_a_topic_is_told_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn listings_in_flight_are_bounded() {
+async fn listings_in_flight_are_limited() {
     let one = std::num::NonZeroUsize::MIN;
     let (listing, told, go) = blocking_with(Config { max_in_flight: one, ..Config::default() });
     ready(&listing).await;
@@ -482,7 +482,7 @@ async fn listings_in_flight_are_bounded() {
     told.recv().unwrap();
     let error = listing.list(query(Mode::All, &[])).await.unwrap_err();
     assert_eq!(error, ListError::TooManyListings { limit: 1 });
-    // Who joins takes no place.
+    // A request that joins a call does not count towards the limit.
     let joined = begin(&listing, query(Mode::Persistent, &[])).await;
     drop(go);
     first.await.unwrap();
@@ -490,7 +490,7 @@ async fn listings_in_flight_are_bounded() {
     listing.list(query(Mode::All, &[])).await.unwrap();
 }
 
-/// A topic's number, and what becomes of it: how many partitions, and which properties, a bit for each.
+/// A topic number and its new partition count and property bitmask, or `None` for a removal.
 type Change = (u16, Option<(Option<u32>, u8)>);
 
 fn change(index: &Index, (number, becomes): Change) {
@@ -507,7 +507,7 @@ fn change(index: &Index, (number, becomes): Change) {
     put(index, &name, partitions, &pairs.collect::<Vec<_>>());
 }
 
-/// Questions of each kind: without properties, of many topics, of few, of both, of none.
+/// Returns queries of each kind: no properties, frequent values, rare values, both, and no match.
 fn questions() -> Vec<Query> {
     let properties = [
         &[][..],
@@ -536,9 +536,9 @@ proptest::proptest! {
         ..Default::default()
     })]
 
-    /// The built-in lister is not called for what it has little to do with; nobody is to notice.
+    /// For small results the built-in lister is bypassed. The response must be the same.
     #[test]
-    fn the_short_way_leads_where_the_long_one_does(
+    fn builtin_fast_path_matches_lister_call(
         changes in proptest::collection::vec(
             (0..600_u16, proptest::option::weighted(0.8, (proptest::option::of(0..12_u32), 0..16_u8))),
             0..200,
@@ -553,7 +553,7 @@ proptest::proptest! {
         let by_calls = Extensions::with_builtins(vec![scripted(equal)]);
         let config = Config { class: scripted_class(), ..Config::default() };
         let long = Listing::new(by_calls, Arc::clone(short.index()), config);
-        // Enough of them that some values are a bit for each topic.
+        // Enough topics for some values to use a dense bitset.
         let first: Vec<Change> = (0..500).map(|number| (number, Some((None, 15)))).collect();
         for changes in [&first, &changes] {
             changes.iter().for_each(|one| change(short.index(), *one));
@@ -566,7 +566,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn the_configuration_reads_as_it_is_written() {
+fn config_deserializes_and_rejects_invalid_input() {
     let read: Config = serde_json::from_value(json!({ "class": "demo.Tenant", "max-topics": 5 })).unwrap();
     let class = ClassName::new("demo.Tenant").unwrap();
     assert_eq!(read, Config { class, max_topics: 5, ..Config::default() });
@@ -576,7 +576,7 @@ fn the_configuration_reads_as_it_is_written() {
 }
 
 #[tokio::test]
-async fn what_breaks_a_lister_on_trial_is_answered_by_the_last_good_one() {
+async fn trial_falls_back_to_last_good_lister_on_failure() {
     const RULE: TrialRule = TrialRule { messages: 100, minimum: 100, broken_of_million: 1_000_000 };
     let all = |topics: &Arc<dyn Topics>| Ok(topics.all());
     let extensions = Extensions::with_builtins(vec![scripted(move |_, topics| all(topics))]);
@@ -597,10 +597,10 @@ async fn what_breaks_a_lister_on_trial_is_answered_by_the_last_good_one() {
     };
     assert_eq!(local(&listing, query(Mode::Persistent, &[])).await, ["A"]);
     assert_eq!(so_far(), (1, 0));
-    assert_eq!(local(&listing, query(Mode::Persistent, &[("break", "it")])).await, ["A"], "nobody notices");
+    assert_eq!(local(&listing, query(Mode::Persistent, &[("break", "it")])).await, ["A"], "the fallback serves the request");
     assert_eq!((so_far(), asked.load(Ordering::Relaxed)), ((2, 1), 2));
 
-    // What breaks both says nothing about the new one, and is an error.
+    // A request that fails on both versions is an error and does not count against the new one.
     extensions.put_builtin(scripted(move |_, _| trap()));
     extensions.put_on_trial(scripted(move |_, _| trap()), RULE);
     let error = listing.list(query(Mode::Persistent, &[])).await.unwrap_err();

@@ -1,9 +1,9 @@
-//! Lists that are watched: whoever asked for one is told what comes and goes (Pulsar's PIP-145).
+//! Topic list watches (Pulsar's PIP-145): clients are notified of added and removed topics.
 //!
-//! Equal watches are one asking. It is asked again when a topic of the namespace has changed, or the lister or
-//! its configuration, and now and then without that: a lister may ask a database, which tells nobody of its changes.
-//! What differs from the list before is told. A listing that fails is asked again later and tells nobody anything:
-//! clients would unsubscribe.
+//! Equal watches share one listing task. It lists again when a topic of the namespace, the lister or its
+//! configuration changes. It also lists periodically, because a lister may query a database that sends no
+//! notifications. Clients receive the difference from the previous list. A failed listing is retried later
+//! and sends no update, because clients would unsubscribe.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -18,19 +18,19 @@ use super::{Answer, Inner, ListError, Room};
 use crate::names::Names;
 use crate::pattern::{self, Pattern, PatternError};
 
-/// Between two askings of one watch lies so much time at least, and so many times what the last one took:
-/// topics that come by the thousand are told of together.
+/// Minimum interval between two listings of one watch, as a duration and as a multiple of the last listing's
+/// duration. Topics that are created in bulk are thus reported together.
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_FACTOR: u32 = 4;
 
-/// Of the same, so many times what the last one took lie at least before one without a change.
+/// Minimum interval before a periodic renewal, as a multiple of the last listing's duration.
 const RENEWAL_FACTOR: u32 = 100;
 
-/// The first pause after a listing that failed, and the longest one.
+/// Initial and maximum backoff after a failed listing.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
 
-/// What a client wants to be told of.
+/// A client's request to watch a topic list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct WatchRequest {
     /// Namespace, mode and properties, as for a listing.
@@ -39,18 +39,18 @@ pub struct WatchRequest {
     pub pattern: String,
 }
 
-/// What has changed in a list. Both are in order; never are both empty.
+/// The changes to a watched list. Both vectors are sorted, and at least one is non-empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListUpdate {
-    /// Topics that are there now.
+    /// The added topics.
     pub new: Vec<String>,
-    /// Topics that are not there any more.
+    /// The removed topics.
     pub deleted: Vec<String>,
-    /// The hash of the list as it is now.
+    /// The hash of the updated list.
     pub hash: String,
 }
 
-/// A list that is watched. Dropping it ends the watch.
+/// A handle to a watched list. Dropping it ends the watch.
 #[derive(Debug)]
 pub struct Watch {
     told: watch::Receiver<Told>,
@@ -71,7 +71,7 @@ pub struct ListChange {
 }
 
 impl ListChange {
-    /// An upper bound of the bytes of the names in the update.
+    /// Returns an upper bound on the total size of the names in the update, in bytes.
     pub fn max_bytes(&self) -> usize {
         self.before.topics.bytes() + self.now.topics.bytes()
     }
@@ -105,32 +105,32 @@ impl ChangeSignal {
     }
 }
 
-/// What all who watch the same are told; nothing before the first answer.
+/// The latest result shared by equal watches. `None` before the first listing completes.
 type Told = Option<Result<Arc<List>, ListError>>;
 
-/// The watches there are.
+/// The table of active watches.
 #[derive(Default)]
 pub(super) struct Watches {
     table: Mutex<HashMap<Arc<WatchRequest>, Weak<watch::Sender<Told>>>>,
 }
 
 impl Watch {
-    /// The list as it was told last.
+    /// Returns the list as of the last update.
     pub fn topics(&self) -> &Names {
         &self.last.topics
     }
 
-    /// Its hash.
+    /// Returns the hash of that list.
     pub fn hash(&self) -> &str {
         &self.last.hash
     }
 
-    /// Waits for a change. `None` when weir is ending.
+    /// Waits for the next update. Returns `None` when weir is stopping.
     pub async fn next(&mut self) -> Option<ListUpdate> {
         self.changed().await.map(|change| change.update())
     }
 
-    /// As [`next`](Self::next), but the caller decides when the names are copied.
+    /// Like [`next`](Self::next), but lets the caller decide when the names are copied.
     pub async fn changed(&mut self) -> Option<ListChange> {
         loop {
             self.told.changed().await.ok()?;
@@ -143,7 +143,7 @@ impl Watch {
     }
 }
 
-/// What only the second of two lists has, and what only the first has.
+/// Returns the names that are only in `now`, and those that are only in `before`.
 fn difference(before: &Names, now: &Names) -> (Vec<String>, Vec<String>) {
     let (mut new, mut deleted) = (Vec::new(), Vec::new());
     let (mut before, mut now) = (before.iter().peekable(), now.iter().peekable());
@@ -166,11 +166,11 @@ fn difference(before: &Names, now: &Names) -> (Vec<String>, Vec<String>) {
 }
 
 impl Inner {
-    /// Begins a watch, or joins an equal one.
+    /// Starts a watch, or joins an equal one.
     ///
     /// # Errors
-    /// As a listing; and when the pattern cannot be applied here, exactly: an update cannot say that it is
-    /// unfiltered.
+    /// As for a listing, and if the broker cannot apply the pattern exactly, because an update cannot be
+    /// marked as unfiltered.
     pub(super) async fn watch(self: &Arc<Self>, request: WatchRequest) -> Result<Watch, ListError> {
         self.check(&request.request)?;
         self.watched_pattern(&request.pattern)?;
@@ -182,8 +182,10 @@ impl Inner {
         first.map(|last| Watch { told, last })
     }
 
-    /// Source: Pulsar `TopicListService.handleWatchTopicList`, which counts what stands behind `://` alone; what stands before
-    /// the domain belongs to a pattern, too.
+    /// Validates and compiles the pattern of a watch.
+    ///
+    /// Source: Pulsar `TopicListService.handleWatchTopicList`, which counts only the length after `://`. Here
+    /// the text before the domain counts too, since it is part of the pattern.
     pub(super) fn watched_pattern(&self, text: &str) -> Result<Pattern, ListError> {
         let refused = |reason: String| ListError::PatternRefused { pattern: super::cut(text), reason };
         if !self.config.evaluate_patterns {
@@ -206,13 +208,13 @@ impl Inner {
         }
     }
 
-    /// Asks for as long as somebody wants to know.
+    /// Keeps a watched list up to date for as long as it has watchers.
     async fn follow(self: Arc<Self>, request: Arc<WatchRequest>, tell: Arc<watch::Sender<Told>>) {
         let mut topics = self.index.changes(&request.request.namespace);
         let mut lister = self.lister_changes.subscribe();
         let mut retry = FIRST_RETRY;
         loop {
-            // Seen first: a change that comes while the list is made is asked for again.
+            // Mark changes as seen first, so that a change during the listing triggers another one.
             topics.mark_unchanged();
             lister.mark_unchanged();
             let began = tokio::time::Instant::now();
@@ -239,7 +241,7 @@ impl Inner {
                 }
                 Err(error) => {
                     tracing::warn!(namespace = %request.request.namespace, pattern = request.pattern, %error,
-                        "a watched list could not be made; who watches it keeps what was told");
+                        "failed to refresh a watched topic list; watchers keep the previous list");
                     topics.mark_changed();
                     let pause = retry;
                     retry = (retry * 2).min(LONGEST_RETRY);
@@ -274,7 +276,7 @@ impl Inner {
             true => Ok(answer),
             false => Err(ListError::PatternRefused {
                 pattern: super::cut(&request.pattern),
-                reason: "it takes too long to be matched (listing.pattern-timeout)".to_owned(),
+                reason: "matching it takes too long (listing.pattern-timeout)".to_owned(),
             }),
         }
     }
@@ -298,7 +300,7 @@ impl Watches {
         self.table.lock().remove(request);
     }
 
-    /// Ends a watch unless somebody has joined it; gives back whether it did.
+    /// Ends a watch unless a new watcher has joined. Returns whether it ended.
     fn end(&self, request: &WatchRequest, tell: &watch::Sender<Told>) -> bool {
         let mut table = self.table.lock();
         let ends = tell.receiver_count() == 0;
@@ -308,7 +310,7 @@ impl Watches {
         ends
     }
 
-    /// How many different lists are watched.
+    /// Returns the number of distinct watched lists.
     pub(super) fn len(&self) -> usize {
         self.table.lock().len()
     }

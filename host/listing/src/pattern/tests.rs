@@ -25,7 +25,7 @@ fn invalid(pattern: &str, because: &str) {
     assert!(reason.contains(because), "{pattern}: {reason}");
 }
 
-// Vectors of Pulsar's TopicListTest and TopicsPatternTest; names without their domain.
+// Test vectors from Pulsar's TopicListTest and TopicsPatternTest. The names have no domain.
 const NAMES: [&str; 4] = [
     "my-property/my-ns/pattern-topic-1",
     "my-property/my-ns/pattern-topic-2",
@@ -34,7 +34,7 @@ const NAMES: [&str; 4] = [
 ];
 
 #[test]
-fn pulsar_s_own_vectors() {
+fn pulsar_test_vectors() {
     matches("persistent://my-property/my-ns/.*", &NAMES, &[]);
     matches("my-property/my-ns/.*", &NAMES, &["my-property/my-ns2/x"]);
     matches("persistent://my-property/my-ns/pattern-topic.*", &NAMES[..2], &NAMES[2..]);
@@ -43,7 +43,7 @@ fn pulsar_s_own_vectors() {
 }
 
 #[test]
-fn the_domain_is_dropped_as_pulsar_does() {
+fn domain_is_removed_as_in_pulsar() {
     #[track_caller]
     fn check(pattern: &str, without: &str) {
         assert_eq!(without_domain(pattern), Ok(without.to_owned()));
@@ -62,8 +62,7 @@ fn the_domain_is_dropped_as_pulsar_does() {
 }
 
 #[test]
-fn the_whole_name_is_compared() {
-    // B05
+fn pattern_must_match_whole_name() {
     let (tp, tp2, xtp) = ("public/default/tp", "public/default/tp2", "public/default/xtp");
     for prefix in ["", "^"] {
         let pattern = |local: &str| format!("{prefix}persistent://public/default/{local}");
@@ -76,7 +75,7 @@ fn the_whole_name_is_compared() {
 }
 
 #[test]
-fn quotes_of_the_java_client() {
+fn java_quoting() {
     matches(r"^\Qpersistent://public/default/a.b\E$", &["public/default/a.b"], &["public/default/axb"]);
     matches(r"\Qa*\E+", &["a*", "a**"], &["a", "aa"]);
     matches(r"a\Q(\", &["a(\\"], &["a("]);
@@ -84,7 +83,7 @@ fn quotes_of_the_java_client() {
 }
 
 #[test]
-fn classes_are_ascii_as_in_java() {
+fn character_classes_are_ascii_as_in_java() {
     matches(r"\w+", &["a_9"], &["grüße", "a-b", ""]);
     matches(r"\W", &["ü", "-"], &["a"]);
     matches(r"[\w.-]+", &["a.b-c"], &["ü"]);
@@ -96,7 +95,7 @@ fn classes_are_ascii_as_in_java() {
 }
 
 #[test]
-fn what_both_know_means_the_same() {
+fn common_syntax_has_same_meaning() {
     matches("(?i)ORDERS-.*", &["orders-eu"], &["order"]);
     matches("(?:a|b){2}", &["ab", "bb"], &["a", "abc"]);
     matches("(?<x>a)(?P<y>b)", &["ab"], &["a"]);
@@ -108,8 +107,8 @@ fn what_both_know_means_the_same() {
 }
 
 #[test]
-fn what_java_means_otherwise_is_left_to_the_client() {
-    // B06 (b), and what compiles in Rust with another meaning.
+fn java_specific_syntax_is_inexact() {
+    // Syntax that Rust lacks, such as look-ahead, or that compiles in Rust with a different meaning.
     inexact("tenant/namespace/(?!(test2|test3|other)-).+-topic(-.*)?");
     for pattern in [
         "(?=a)a",
@@ -164,7 +163,7 @@ fn what_java_means_otherwise_is_left_to_the_client() {
 }
 
 #[test]
-fn what_is_no_pattern_says_why() {
+fn invalid_pattern_reports_reason() {
     invalid("a)(b", "unopened group");
     invalid("(a", "unclosed group");
     invalid("[a", "unclosed character class");
@@ -177,7 +176,7 @@ fn what_is_no_pattern_says_why() {
 }
 
 #[test]
-fn patterns_are_planned() {
+fn prefix_is_extracted() {
     #[track_caller]
     fn check(pattern: &str, prefix: &str, is_a_range: bool) {
         let planned = Pattern::new(pattern).unwrap();
@@ -197,12 +196,12 @@ fn patterns_are_planned() {
     check("public/default/tp|.*2", "", false);
     check(r"public/default/a\b.*", "public/default/a", false);
     check("(?i)public/default/a.*", "", false);
-    // Their first byte is the same.
+    // Both characters have the same first UTF-8 byte.
     check("public/default/gr(ü|û)n.*", "public/default/gr\u{FFFD}", false);
 }
 
 #[test]
-fn a_plan_matches_as_the_whole_does() {
+fn planned_pattern_matches_like_plain_regex() {
     let names = ["t/n/a", "t/n/ab", "t/n/abc", "t/n/a-c", "t/n/b", "t/n/grün", "t/n/grûn1", "t/n/A", "t/n/"];
     let patterns = [
         "t/n/a.*",

@@ -1,20 +1,21 @@
-//! From Java's dialect of regular expressions to that of Rust's `regex`.
+//! Translation of regular expressions from Java's dialect to that of Rust's `regex`.
 //!
-//! What both write alike and mean alike is copied, what they write differently is rewritten (`\Q…\E`,
-//! `\d`, `\w`, `\s` and `\b`, which are ASCII in Java), everything else is inexact. In doubt, inexact.
+//! Constructs with the same syntax and meaning are copied. Those with a different syntax are rewritten
+//! (`\Q…\E`, and `\d`, `\w`, `\s` and `\b`, which are ASCII in Java). Everything else, including any doubtful
+//! case, is rejected as inexact.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
 use super::PatternError;
 
-/// RE2/J takes no larger repetition; the JDK does, and reads other things differently.
+/// RE2/J's repetition limit. The JDK accepts larger counts, but interprets other constructs differently.
 const MAX_REPETITION: u32 = 1000;
 
-/// Deeper groups are left to the client; `regex` has a limit of its own behind this one.
+/// Patterns with deeper groups are left to the client. The limit of `regex` itself is higher.
 const MAX_DEPTH: u32 = 100;
 
-/// Gives back what means the same in Rust's dialect.
+/// Returns the equivalent pattern in Rust's dialect.
 pub(super) fn translate(java: &str) -> Result<String, PatternError> {
     let mut translator = Translator {
         rest: java.chars().peekable(),
@@ -30,11 +31,11 @@ struct Translator<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
     depth: u32,
-    /// Somewhere before, letters count as one, capital or small.
+    /// Whether a case-insensitive flag has occurred so far.
     ignores_case: bool,
 }
 
-/// What was read last.
+/// The kind of the previous token.
 #[derive(Clone, Copy, PartialEq)]
 enum Last {
     Other,
@@ -84,7 +85,7 @@ impl Translator<'_> {
         }
     }
 
-    /// `*`, `+` or `?`. Laziness does not matter for a whole match; a possessive repetition does.
+    /// Translates `*`, `+` or `?`. Laziness does not affect a full match, but possessiveness does.
     fn repetition(&mut self, c: char, last: Last) -> Result<Last, PatternError> {
         let now = match (last, c) {
             (Last::Other, _) => Last::Repetition,
@@ -96,7 +97,7 @@ impl Translator<'_> {
         Ok(now)
     }
 
-    /// `{n}`, `{n,}` or `{n,m}`. Other braces are literals in RE2/J and errors in Rust.
+    /// Translates `{n}`, `{n,}` or `{n,m}`. Other braces are literals in RE2/J and errors in Rust.
     fn counted(&mut self, last: Last) -> Result<Last, PatternError> {
         if last != Last::Other {
             return inexact("repetition of a repetition");
@@ -106,13 +107,13 @@ impl Translator<'_> {
             match self.rest.next() {
                 Some('}') => break,
                 Some(c) if c.is_ascii_digit() || c == ',' => inside.push(c),
-                _ => return inexact("a brace that is no repetition"),
+                _ => return inexact("a brace that is not a repetition"),
             }
         }
         let (min, max) = inside.split_once(',').unwrap_or((&inside, ""));
         let good = |count: &str| count.parse().is_ok_and(|count: u32| count <= MAX_REPETITION);
         if !good(min) || !(max.is_empty() || good(max)) {
-            return inexact("a repetition without a first number, or with one above 1000");
+            return inexact("a repetition without a minimum, or with a count above 1000");
         }
         self.out.push('{');
         self.out.push_str(&inside);
@@ -120,7 +121,7 @@ impl Translator<'_> {
         Ok(Last::Repetition)
     }
 
-    /// What follows `(`.
+    /// Translates the text after `(`.
     fn group(&mut self) -> Result<(), PatternError> {
         self.out.push('(');
         if self.rest.next_if_eq(&'?').is_some() && self.special_group()? == Flags::OfTheRest {
@@ -130,7 +131,7 @@ impl Translator<'_> {
         if self.depth > MAX_DEPTH { inexact("groups nested too deeply") } else { Ok(()) }
     }
 
-    /// What follows `(?`.
+    /// Translates the text after `(?`.
     fn special_group(&mut self) -> Result<Flags, PatternError> {
         self.out.push('?');
         match self.rest.peek() {
@@ -141,13 +142,13 @@ impl Translator<'_> {
         }
     }
 
-    /// `<name>` or `P<name>`.
+    /// Translates `<name>` or `P<name>`.
     fn group_name(&mut self) -> Result<Flags, PatternError> {
         if let Some(p) = self.rest.next_if_eq(&'P') {
             self.out.push(p);
         }
         if self.rest.next() != Some('<') {
-            return inexact("a group that RE2/J does not know");
+            return inexact("a group type that RE2/J does not support");
         }
         if matches!(self.rest.peek(), Some('=' | '!')) {
             return inexact("look-behind");
@@ -161,11 +162,11 @@ impl Translator<'_> {
                 self.out.push('>');
                 Ok(Flags::OfTheGroup)
             }
-            _ => inexact("a group name with other characters than letters and digits"),
+            _ => inexact("a group name with characters other than letters and digits"),
         }
     }
 
-    /// `flags:` or `flags)`; no flags at all before a colon.
+    /// Translates `flags:` or `flags)`. The flags before a colon may be empty.
     fn flags(&mut self) -> Result<Flags, PatternError> {
         while let Some(c) = self.rest.next_if(|c| matches!(c, 'i' | 'm' | 's' | 'U' | '-')) {
             self.ignores_case |= c == 'i';
@@ -180,12 +181,12 @@ impl Translator<'_> {
                 self.out.push(')');
                 Ok(Flags::OfTheRest)
             }
-            Some(_) => inexact("a flag that RE2/J does not know"),
+            Some(_) => inexact("a flag that RE2/J does not support"),
             None => invalid("unclosed group"),
         }
     }
 
-    /// What follows `[`.
+    /// Translates the text after `[`.
     fn class(&mut self) -> Result<(), PatternError> {
         self.out.push('[');
         if self.rest.next_if_eq(&'^').is_some() {
@@ -201,24 +202,24 @@ impl Translator<'_> {
                     self.out.push(c);
                     return Ok(());
                 }
-                // Literals in RE2/J, sets in the JDK and in Rust.
+                // These are literals in RE2/J, but set syntax in the JDK and in Rust.
                 '[' => return inexact("a bracket in a character class"),
                 '&' | '-' | '~' if self.rest.peek() == Some(&c) => {
-                    return inexact("a doubled sign in a character class");
+                    return inexact("a doubled &, - or ~ in a character class");
                 }
                 '\\' => self.escape_in_class()?,
-                // To find the other forms of a hundred thousand characters takes milliseconds, for each range.
+                // Case folding a range of a hundred thousand characters takes milliseconds.
                 _ if self.ignores_case && !c.is_ascii() => {
-                    return inexact("a character class beyond ASCII that ignores case");
+                    return inexact("a case-insensitive character class with non-ASCII characters");
                 }
                 _ => self.out.push(c),
             }
         }
     }
 
-    /// What follows `\` outside of a class.
+    /// Translates the text after `\` outside a character class.
     fn escape(&mut self) -> Result<(), PatternError> {
-        let Some(c) = self.rest.next() else { return invalid("a backslash at the end") };
+        let Some(c) = self.rest.next() else { return invalid("trailing backslash") };
         match c {
             'Q' => self.quoted(),
             'd' => self.out.push_str("[0-9]"),
@@ -248,7 +249,7 @@ impl Translator<'_> {
 
     fn escaped_sign(&mut self, c: char) -> Result<(), PatternError> {
         match c {
-            // Escaped, these are edges of words in Rust.
+            // When escaped, these are word boundaries in Rust.
             '<' | '>' => self.out.push(c),
             _ if c.is_ascii_punctuation() => self.out.extend(['\\', c]),
             _ => return Err(PatternError::Inexact(format!("\\{c}"))),
@@ -256,7 +257,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// What follows `\Q`, to `\E` or the end: itself.
+    /// Escapes the literal text after `\Q`, up to `\E` or the end.
     fn quoted(&mut self) {
         while let Some(c) = self.rest.next() {
             if c == '\\' && self.rest.next_if_eq(&'E').is_some() {
@@ -267,11 +268,11 @@ impl Translator<'_> {
     }
 }
 
-/// What flags stand for.
+/// The scope of inline flags.
 #[derive(PartialEq)]
 enum Flags {
-    /// `(?i:…)`: a group begins.
+    /// `(?i:…)`, which opens a group.
     OfTheGroup,
-    /// `(?i)`: there is no group.
+    /// `(?i)`, which opens no group.
     OfTheRest,
 }

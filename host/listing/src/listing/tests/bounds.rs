@@ -1,9 +1,9 @@
-//! Time and memory of listings are bounded.
+//! Tests of the time and memory limits of listings.
 
 use super::*;
 
 #[tokio::test]
-async fn a_pattern_that_takes_too_long_is_left_to_the_client() {
+async fn slow_pattern_is_left_to_client() {
     let config = Config { pattern_timeout: Duration::from_nanos(1), ..Config::default() };
     let listing = listing(config);
     for i in 0..1000 {
@@ -11,13 +11,13 @@ async fn a_pattern_that_takes_too_long_is_left_to_the_client() {
     }
     let answer = listing.list(with_pattern("public/default/(a+)+!")).await.unwrap();
     assert_eq!((answer.topics.len(), answer.filtered), (1000, false));
-    // What needs no engine takes no time.
+    // A prefix pattern needs no regex engine, so the timeout does not apply.
     let answer = listing.list(with_pattern("public/default/b.*")).await.unwrap();
     assert_eq!((answer.topics.len(), answer.filtered), (0, true));
 }
 
 #[tokio::test]
-async fn a_pattern_of_a_lister_that_takes_too_long_breaks_its_answer() {
+async fn slow_lister_pattern_fails_listing() {
     let config = Config { pattern_timeout: Duration::from_nanos(1), ..Config::default() };
     let listing = listing_with(config, |_, topics| {
         topics.matching(".*[0-9]").map_err(|reason| Broke { kind: BrokeKind::Error, reason })
@@ -30,7 +30,7 @@ async fn a_pattern_of_a_lister_that_takes_too_long_breaks_its_answer() {
 }
 
 #[tokio::test]
-async fn answers_wait_for_memory_in_a_queue() {
+async fn responses_queue_for_memory() {
     let timeout = Duration::from_secs(2);
     let config =
         Config { memory: ByteSize(2048), memory_queue: 1, memory_timeout: timeout, ..Config::default() };
@@ -38,7 +38,7 @@ async fn answers_wait_for_memory_in_a_queue() {
     for i in 0..10 {
         put(listing.index(), &format!("x{i}"), None, &[]);
     }
-    // Some 630 bytes each: a kibibyte is the unit.
+    // Each response takes about 630 bytes, rounded up to the unit of 1 KiB.
     let first = listing.list(query(Mode::Persistent, &[])).await.unwrap();
     let second = listing.list(query(Mode::Persistent, &[])).await.unwrap();
     let waits = begin(&listing, query(Mode::Persistent, &[])).await;
@@ -54,12 +54,12 @@ async fn answers_wait_for_memory_in_a_queue() {
     assert!(errors.contains(&no_room), "{errors:?}");
     assert!(errors.contains(&ListError::TooManyWaiting { limit: 1 }), "{errors:?}");
     assert!(began.elapsed() >= timeout, "{:?}", began.elapsed());
-    // What was sent makes room, for him who waits.
+    // Dropping a response frees memory for the waiting one.
     let waits = begin(&listing, query(Mode::Persistent, &[])).await;
     drop(first);
     let third = waits.await.unwrap();
     assert_eq!(third.topics, second.topics);
-    // More than there is would wait for ever.
+    // A response larger than the budget is rejected, since it would wait forever.
     for i in 10..40 {
         put(listing.index(), &format!("x{i}"), None, &[]);
     }
@@ -69,7 +69,7 @@ async fn answers_wait_for_memory_in_a_queue() {
 }
 
 #[tokio::test]
-async fn a_small_answer_does_not_wait_behind_large_ones() {
+async fn small_response_does_not_wait_behind_large_ones() {
     let listing = listing(Config { memory: ByteSize(1 << 20), ..Config::default() });
     put(listing.index(), "x", None, &[]);
     let all_but_the_reserve = listing.room(960 << 10).await.unwrap();
@@ -88,7 +88,7 @@ async fn a_small_answer_does_not_wait_behind_large_ones() {
 }
 
 #[tokio::test]
-async fn the_reserve_does_not_lower_the_largest_answer() {
+async fn reserve_does_not_reduce_maximum_response_size() {
     let listing = listing(Config { memory: ByteSize(1 << 20), ..Config::default() });
     drop(listing.room(1 << 20).await.unwrap());
     let error = listing.room((1 << 20) + 1).await.err().unwrap();

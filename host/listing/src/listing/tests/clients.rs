@@ -1,4 +1,4 @@
-//! Listings of clients, of which there is more to know than what they ask.
+//! Tests of listings that depend on per-client state.
 
 use super::*;
 
@@ -7,9 +7,9 @@ fn java() -> Client {
 }
 
 #[tokio::test]
-async fn who_names_a_topic_gets_its_partitions_whatever_the_lister_shows() {
+async fn listing_by_name_bypasses_lister() {
     let listing = listing_by(|_, _| Ok(TopicSet::default()));
-    // Longer than the patterns that are applied, and one of a million that begin as it does.
+    // A long name, with another topic that has it as a prefix.
     let name = "t".repeat(100);
     put(listing.index(), &name, Some(2), &[]);
     put(listing.index(), &format!("{name}t"), Some(2), &[]);
@@ -25,7 +25,7 @@ async fn who_names_a_topic_gets_its_partitions_whatever_the_lister_shows() {
     assert_eq!((answer.topics.to_vec(), answer.filtered, answer.changed), (partitions.to_vec(), true, true));
     let again = ask(Mode::Persistent, &topic, Some(&answer.hash)).await;
     assert_eq!((again.topics.len(), again.changed), (0, false));
-    // As for all patterns, the domain is the mode's.
+    // As with all patterns, the mode determines the domain.
     let all = ask(Mode::All, &format!("public/default/{name}"), None).await;
     assert_eq!(all.topics.len(), 3);
     let none = ask(Mode::Persistent, "persistent://public/default/none", None).await;
@@ -33,7 +33,7 @@ async fn who_names_a_topic_gets_its_partitions_whatever_the_lister_shows() {
 }
 
 #[tokio::test]
-async fn what_a_client_says_is_noted_at_once_and_gone_with_it() {
+async fn client_properties_are_recorded_immediately_and_dropped_on_disconnect() {
     let listing = listing(Config::default());
     put(listing.index(), "x", None, &[("env", "prod")]);
     put(listing.index(), "y", None, &[("env", "test")]);
@@ -43,7 +43,7 @@ async fn what_a_client_says_is_noted_at_once_and_gone_with_it() {
     let answer = listing.list_for(&java(), prod);
     let watch = listing.watch_for(&java(), namespace.clone(), pattern.clone()).await.unwrap();
     assert_eq!(watch.topics().len(), 1);
-    // Its connection ends, and then what was under way.
+    // The connection closes before the pending listing completes.
     listing.forget(java().connection);
     assert_eq!(answer.await.unwrap().topics.len(), 1);
     let error = listing.watch_for(&java(), namespace, pattern).await.unwrap_err();

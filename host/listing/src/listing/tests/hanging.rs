@@ -1,16 +1,17 @@
-//! Listers that do not come back from a call, which nothing ends.
+//! Tests of hung lister calls, which cannot be interrupted.
 
 use super::*;
 
-/// What a call may take here: a test waits for it once or twice.
+/// The call timeout. Each test waits for it once or twice.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A lister that answers those who say nothing, and keeps all others waiting until the sender is dropped.
+/// Returns a lister that serves requests without properties, and blocks all others until the sender is
+/// dropped.
 fn hanging() -> (Builtin, Sender<()>) {
     let (go, wait) = crossbeam_channel::unbounded::<()>();
     let lister = scripted(move |request, topics| {
         if !request.properties.is_empty() {
-            assert!(wait.recv().is_err(), "the test lets go by dropping its end");
+            assert!(wait.recv().is_err(), "the test releases the lister by dropping the sender");
         }
         Ok(topics.all())
     });
@@ -24,7 +25,7 @@ fn listing_of(extensions: &Arc<Extensions>) -> Listing {
     listing
 }
 
-/// Lists until there is an answer: a busy machine may take longer than a call may.
+/// Retries a listing until it succeeds, because a call can time out on a busy machine.
 async fn answered(listing: &Listing, query: Query) -> Answer {
     loop {
         match listing.list(query.clone()).await {
@@ -36,7 +37,7 @@ async fn answered(listing: &Listing, query: Query) -> Answer {
 }
 
 #[tokio::test]
-async fn a_lister_that_hangs_stops_no_other_version_and_nothing_of_weir_s_own() {
+async fn hung_lister_blocks_neither_other_versions_nor_listing_by_name() {
     let (lister, go) = hanging();
     let extensions = Extensions::with_builtins(vec![lister]);
     let listing = listing_of(&extensions);
@@ -51,11 +52,11 @@ async fn a_lister_that_hangs_stops_no_other_version_and_nothing_of_weir_s_own() 
     }
     let counts = extensions.info(&scripted_class()).unwrap().counts;
     assert_eq!((counts.calls_away, counts.broken_calls.get("deadline")), (4, Some(&4)));
-    // It is not called any more, and whoever looks at weir sees that.
+    // The version is no longer called, and the readiness check reports that.
     let error = listing.list(query(Mode::Persistent, &[])).await.unwrap_err();
-    assert!(error.to_string().contains("put another version into force"), "{error}");
+    assert!(error.to_string().contains("activate another version"), "{error}");
     assert_eq!(listing.ready().await, Err(error));
-    // What needs no lister goes on: a topic that is named has more partitions than are gone through at once.
+    // A listing by name needs no lister and still works, even with too many partitions to process inline.
     put(listing.index(), "P", Some(10_000), &[]);
     let java = Client { connection: 1, peer: String::new(), version: String::new() };
     let partitions = listing.list_for(&java, with_pattern(r"^\Qpublic/default/P\E$")).await.unwrap();
@@ -68,7 +69,7 @@ async fn a_lister_that_hangs_stops_no_other_version_and_nothing_of_weir_s_own() 
 }
 
 #[tokio::test]
-async fn calls_that_come_back_free_their_version() {
+async fn hung_call_count_drops_when_call_returns() {
     let (lister, go) = hanging();
     let extensions = Extensions::with_builtins(vec![lister]);
     let listing = listing_of(&extensions);
@@ -85,7 +86,7 @@ async fn calls_that_come_back_free_their_version() {
 }
 
 #[tokio::test]
-async fn the_last_good_version_answers_for_one_on_trial_that_hangs() {
+async fn trial_falls_back_to_last_good_lister_on_hang() {
     const RULE: TrialRule = TrialRule { messages: 100, minimum: 100, broken_of_million: 1_000_000 };
     let extensions = Extensions::with_builtins(vec![scripted(|_, topics| Ok(topics.all()))]);
     let listing = listing_of(&extensions);

@@ -1,4 +1,4 @@
-//! Lists that are watched.
+//! Tests of topic list watches.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn full(locals: &[&str]) -> Vec<String> {
     locals.iter().map(|local| format!("persistent://public/default/{local}")).collect()
 }
 
-/// Waits for a change, and compares the list, the change and the hash with a listing's.
+/// Waits for an update and checks it, then compares the watched list and its hash with a fresh listing.
 async fn told(listing: &Listing, watch: &mut Watch, pattern: &str, new: &[&str], deleted: &[&str]) {
     let update = tokio::time::timeout(Duration::from_secs(10), watch.next()).await.unwrap().unwrap();
     assert_eq!((update.new, update.deleted), (full(new), full(deleted)));
@@ -19,7 +19,7 @@ async fn told(listing: &Listing, watch: &mut Watch, pattern: &str, new: &[&str],
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_comes_and_goes() {
+async fn watch_reports_added_and_removed_topics() {
     let listing = listing(Config::default());
     let index = listing.index();
     put(index, "orders-eu", None, &[]);
@@ -31,12 +31,12 @@ async fn a_watch_tells_what_comes_and_goes() {
 
     put(index, "orders-us", None, &[]);
     told(&listing, &mut watch, pattern, &["orders-us"], &[]).await;
-    // What does not match is not told of, nor what changes nothing in the list.
+    // Topics that do not match, and changes that leave the list the same, are not reported.
     put(index, "users2", None, &[]);
     put(index, "orders-us", None, &[("env", "prod")]);
     index.remove(&TopicName::new("orders-eu").unwrap());
     told(&listing, &mut watch, pattern, &[], &["orders-eu"]).await;
-    // Made anew with partitions, and then with more of them.
+    // Recreate the topic with partitions, then add a partition.
     put(index, "orders-eu", Some(2), &[]);
     told(&listing, &mut watch, pattern, &["orders-eu-partition-0", "orders-eu-partition-1"], &[]).await;
     put(index, "orders-eu", Some(3), &[]);
@@ -44,7 +44,7 @@ async fn a_watch_tells_what_comes_and_goes() {
 }
 
 #[tokio::test]
-async fn equal_watches_share_what_is_asked_and_end_with_the_last() {
+async fn equal_watches_are_shared_until_last_is_dropped() {
     let listing = listing(Config::default());
     put(listing.index(), "x", None, &[("env", "prod")]);
     let first = listing.watch(watched("public/default/.*", &[("env", "prod")])).await.unwrap();
@@ -52,7 +52,7 @@ async fn equal_watches_share_what_is_asked_and_end_with_the_last() {
     let other = listing.watch(watched("public/default/.*", &[])).await.unwrap();
     assert_eq!(listing.n_watched(), 2);
     drop((first, other));
-    // By properties: one that gets the property appears.
+    // A topic appears once it gets the watched property.
     put(listing.index(), "y", None, &[]);
     put(listing.index(), "y", None, &[("env", "prod")]);
     let update = second.next().await.unwrap();
@@ -64,7 +64,7 @@ async fn equal_watches_share_what_is_asked_and_end_with_the_last() {
 }
 
 #[tokio::test]
-async fn another_lister_is_told_to_those_who_watch() {
+async fn lister_change_updates_watches() {
     let extensions = Extensions::with_builtins(vec![scripted(|_, topics| Ok(topics.all()))]);
     let config = Config { class: scripted_class(), ..Config::default() };
     let listing = Listing::new(Arc::clone(&extensions), Arc::default(), config);
@@ -72,7 +72,7 @@ async fn another_lister_is_told_to_those_who_watch() {
     put(listing.index(), "y", None, &[]);
     let mut watch = listing.watch(watched("public/default/.*", &[])).await.unwrap();
     assert_eq!(watch.topics().to_vec(), full(&["x", "y"]));
-    // One that breaks tells nobody anything.
+    // A failing lister causes no update.
     extensions.put_builtin(scripted(|_, _| Err(Broke { kind: BrokeKind::Error, reason: "no".to_owned() })));
     extensions.put_builtin(scripted(|_, topics| Ok(topics.matching("public/default/y").unwrap())));
     let update = tokio::time::timeout(Duration::from_secs(10), watch.next()).await.unwrap().unwrap();
@@ -80,7 +80,7 @@ async fn another_lister_is_told_to_those_who_watch() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_watched_says_why() {
+async fn unwatchable_pattern_is_rejected_with_reason() {
     let listing = listing(Config { watch_memory: ByteSize(1024), ..Config::default() });
     let reason = async |pattern: &str| listing.watch(watched(pattern, &[])).await.unwrap_err();
     let long = format!("persistent://{}", "x".repeat(1001));
@@ -99,7 +99,7 @@ async fn what_cannot_be_watched_says_why() {
     let error = reason("public/default/.*").await;
     assert!(error.to_string().contains("listing.watch-memory"), "{error}");
     assert_eq!(listing.n_watched(), 0);
-    // The length is that without the domain.
+    // The length limit excludes the domain.
     let fits = format!("persistent://{}", "x".repeat(50));
     listing.watch(watched(&fits, &[])).await.unwrap();
     let off = self::listing(Config { evaluate_patterns: false, ..Config::default() });
@@ -108,8 +108,8 @@ async fn what_cannot_be_watched_says_why() {
 }
 
 #[tokio::test]
-async fn what_a_lister_finds_elsewhere_is_looked_for_now_and_then() {
-    // As a database that tells nobody of its changes.
+async fn watch_is_renewed_without_topic_changes() {
+    // Simulates a database that sends no change notifications.
     let elsewhere = Arc::new(Mutex::new("public/default/x"));
     let found = Arc::clone(&elsewhere);
     let config = Config { watch_renewal: Duration::from_millis(10), ..Config::default() };
