@@ -49,7 +49,7 @@ impl BufferBudget {
         Arc::clone(&self.free).acquire_many_owned(bytes).await.expect("the semaphore is never closed")
     }
 
-    /// Whether a connection is waiting in [`reserve`](Self::reserve).
+    /// Returns whether a connection is waiting in [`reserve`](Self::reserve).
     pub(crate) fn has_waiters(&self) -> bool {
         self.waiters.load(Ordering::Relaxed) > 0
     }

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn claimed_batch_size_does_not_bound_work() {
+    fn claimed_batch_size_does_not_increase_work() {
         check(&[1], Some(i32::MAX), Some(&[0]));
         check(&[1], Some(-1), Some(&[0]));
     }

@@ -38,7 +38,7 @@ impl ClientKind {
             .unwrap_or_default()
     }
 
-    /// How a consumer of this client receives filtered batches.
+    /// Returns how a consumer of this client receives filtered batches.
     ///
     /// # Errors
     /// When its property [`INDEX_ACK_PROPERTY`] is not a boolean.

@@ -112,6 +112,8 @@ impl Refused {
     }
 }
 
+/// Maps a broker error to its Pulsar error code.
+///
 /// Source: Pulsar `BrokerServiceException.getClientErrorCode`.
 fn code(error: &BrokerError) -> ServerError {
     match error {
@@ -174,7 +176,7 @@ mod tests {
             let retry_in = std::time::Duration::from_secs(3);
             BrokerError::Storage(StoreError::Paused(Paused { cause: "no space".into(), retry_in }))
         };
-        let text = "storage is paused: no space, next try in 3 s";
+        let text = "storage is paused: no space; retrying in 3 s";
         assert_eq!(Refused::from(paused()), Refused::new(ServerError::ServiceNotReady, text));
         assert_eq!(Refused::of_send(paused()), Refused::new(ServerError::PersistenceError, text));
     }

@@ -1,4 +1,4 @@
-//! Topics, and where they are: what a name server answers.
+//! Name server requests: topic routes, cluster info, topic lists and topic creation.
 
 use weir_gateway::rocketmq::marks::RETRY;
 use weir_wire::rocketmq::Frame;
@@ -10,16 +10,16 @@ use super::connection::{Answer, Peer};
 use super::errors::{Fault, Refused};
 use super::later;
 
-/// The topic that new ones are made like. It holds nothing.
+/// The template topic for auto-creation. It holds no messages.
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";
 
-/// A topic may be read and written.
+/// Permission bits of a readable and writable topic.
 pub(super) const READ_WRITE: i32 = 6;
 
-/// The same, and be a model for others.
+/// Permission bits of a readable and writable topic that can also serve as a template.
 const READ_WRITE_INHERIT: i32 = 7;
 
-/// The topic attributes that are true of every topic.
+/// The topic attributes that are accepted, because every weir topic satisfies them.
 const ATTRIBUTES: [&str; 7] = [
     "+message.type=UNSPECIFIED",
     "+message.type=NORMAL",
@@ -31,7 +31,7 @@ const ATTRIBUTES: [&str; 7] = [
 ];
 
 impl Peer {
-    /// Which broker has a topic's queues: this one, or none.
+    /// Returns a topic's route, which always names this broker.
     pub(super) fn route(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = RouteRequest::read(&frame.fields)?;
         let service = &self.service;
@@ -40,7 +40,7 @@ impl Peer {
             None if header.topic == DEFAULT_TOPIC && service.auto_create_topics => {
                 (service.config.default_queues as usize, READ_WRITE_INHERIT)
             }
-            // The tools look for a group by its retry topic, which one that broadcasts has not.
+            // Admin tools locate a group by its retry topic, which a broadcasting group does not have.
             None if self.is_of_online_group(&header.topic) => (1, READ_WRITE),
             None => {
                 let topic = header.topic;
@@ -53,7 +53,7 @@ impl Peer {
         };
         let queues = i32::try_from(queues).unwrap_or(i32::MAX);
         let broker = self.broker();
-        // Known by the broker's address, exactly as it is written there.
+        // The table is keyed by the broker's address, exactly as it appears in the route.
         let filter_server = service.filter_server.as_ref().unwrap_or(&service.advertised);
         let filter_server = filter_server.address(self.local);
         let filter_servers =
@@ -75,7 +75,7 @@ impl Peer {
         Ok(Answer::body(route.to_body(keys)))
     }
 
-    /// All brokers: this one.
+    /// Returns the cluster info, which lists only this broker.
     pub(super) fn cluster(&self, frame: &Frame) -> Answer {
         let name = &self.service.config.broker_name;
         let info = ClusterInfo {
@@ -85,12 +85,13 @@ impl Peer {
         Answer::body(info.to_body(Keys::of(frame.version, false)))
     }
 
-    /// All topics.
+    /// Returns the names of all topics.
     pub(super) fn topics(&self) -> Answer {
         Answer::body(to_body(&TopicList { topic_list: self.service.queues.names() }))
     }
 
-    /// Makes a topic, or gives it more queues. What cannot be done is refused: the tools say that what is not refused is done.
+    /// Creates a topic or adds queues to it. Unsupported settings are rejected, because the tools report
+    /// success otherwise.
     pub(super) async fn create_topic(&self, frame: &Frame) -> Result<Answer, Refused> {
         let header = CreateTopic::read(&frame.fields)?;
         check_not_reserved(&header.topic)?;
@@ -123,11 +124,11 @@ impl Peer {
     }
 }
 
-/// Refuses the settings that no topic can have here.
+/// Rejects topic settings that weir does not support.
 fn check_settings(header: &CreateTopic) -> Result<(), String> {
     let CreateTopic { perm, read_queue_nums: read, write_queue_nums: write, .. } = *header;
     if perm != READ_WRITE {
-        return Err(format!("perm is {perm}, expected {READ_WRITE}: topics are read and written"));
+        return Err(format!("perm is {perm}, expected {READ_WRITE}: topics are always readable and writable"));
     }
     if read != write {
         return Err(format!("readQueueNums is {read} and writeQueueNums is {write}; they must be equal"));
@@ -140,16 +141,16 @@ fn check_settings(header: &CreateTopic) -> Result<(), String> {
         return Err(format!("topicSysFlag is {flag}, expected 0: unit topics are not supported"));
     }
     if header.order == Some(true) {
-        return Err("order is true, expected false; every queue keeps its order without it".to_owned());
+        return Err("order is true, expected false; every queue is ordered without it".to_owned());
     }
     let mut attributes = header.attributes.as_deref().unwrap_or_default().split(',');
     match attributes.find(|attribute| !attribute.is_empty() && !ATTRIBUTES.contains(attribute)) {
-        Some(attribute) => Err(format!("attributes has {attribute}, which is not supported")),
+        Some(attribute) => Err(format!("attributes contains {attribute}, which is not supported")),
         None => Ok(()),
     }
 }
 
-/// Refuses the topics that the broker uses itself.
+/// Rejects the names of the broker's system topics.
 pub(super) fn check_not_reserved(topic: &str) -> Result<(), Refused> {
     if [DEFAULT_TOPIC, later::TOPIC].contains(&topic) {
         let remark = format!("the topic[{topic}] is conflict with system reserved words.");

@@ -1,4 +1,4 @@
-//! Which messages a subscription wants: by its expression, or by a class that judges them.
+//! Message selectors: how a subscription selects messages, by an expression or by a filter class.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use weir_wire::rocketmq::{Message, properties};
 
 use super::errors::{Fault, Refused};
 
-/// What a subscription wants.
+/// The message selector of a subscription.
 #[derive(Clone, Debug)]
 pub(super) enum Wanted {
-    /// What an expression is true of.
+    /// Selects the messages that match an expression.
     Expression(Selection),
-    /// What the group's filter accepts; the class that its consumers name.
+    /// Selects the messages that the group's filter accepts. Holds the class that the consumers name, if
+    /// known.
     Class(Option<ClassName>),
 }
 
-/// An expression, compiled.
+/// A compiled tag or SQL92 expression.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     expression: Arc<Expression>,
@@ -35,19 +36,19 @@ enum Expression {
     Sql92(Sql92),
 }
 
-/// The most expressions that are kept compiled, and the longest that are, in bytes.
+/// Maximum number of cached expressions, and the maximum length in bytes of a cached one.
 const MAX_COMPILED: usize = 1_000;
 const MAX_COMPILED_LENGTH: usize = 4 * 1024;
 
-/// Expressions that came with pulls, compiled: consumers send the same one again with each.
+/// Cache of the compiled expressions from pull requests. Consumers repeat their expression in every pull.
 #[derive(Default)]
 pub(super) struct Compiled {
-    /// By type and text. Held for moments.
+    /// Expressions by type and text. Locked only briefly.
     known: Mutex<HashMap<(String, String), Selection>>,
 }
 
 impl Compiled {
-    /// An expression of this type, compiled now or before.
+    /// Returns the compiled expression of this type, from the cache if possible.
     pub(super) fn get(&self, kind: Option<&str>, expression: &str) -> Result<Selection, Refused> {
         if expression.len() > MAX_COMPILED_LENGTH {
             return Selection::new(kind, expression);
@@ -59,7 +60,7 @@ impl Compiled {
         let selection = Selection::new(kind, expression)?;
         let mut known = self.known.lock();
         if known.len() >= MAX_COMPILED {
-            // They are compiled again by whoever needs them.
+            // Evicted expressions are recompiled on demand.
             known.clear();
         }
         known.insert(name, selection.clone());
@@ -68,7 +69,7 @@ impl Compiled {
 }
 
 impl Wanted {
-    /// What a heartbeat says of a subscription.
+    /// Creates the selector for a subscription in a heartbeat.
     pub(super) fn new(data: &SubscriptionData) -> Result<Self, Refused> {
         if data.class_filter_mode {
             let class = ClassName::new(&data.sub_string);
@@ -80,7 +81,7 @@ impl Wanted {
 }
 
 impl Selection {
-    /// Compiles the expression of a subscription; without a type it is one of tags.
+    /// Compiles a subscription expression. The default type is `TAG`.
     pub(super) fn new(kind: Option<&str>, expression: &str) -> Result<Self, Refused> {
         let refused = |reason: String| Refused::new(Fault::Expression, reason);
         let expression = match kind {
@@ -92,7 +93,7 @@ impl Selection {
             }
             Some(other) => {
                 let other: String = other.chars().take(100).collect();
-                return Err(refused(format!("an expression of the type {other:?}; TAG and SQL92 are known")));
+                return Err(refused(format!("unknown expression type {other:?}; expected TAG or SQL92")));
             }
         };
         let required = match &expression {
@@ -103,12 +104,12 @@ impl Selection {
         Ok(Self { required: required.unwrap_or_default().into(), expression: Arc::new(expression) })
     }
 
-    /// What stands in every message that is wanted, as it is stored; empty, if no such thing is known.
+    /// Returns a substring that the stored form of every matching message contains; empty if none is known.
     pub(super) fn required(&self) -> &str {
         &self.required
     }
 
-    /// What is wrong with the end of an expression, and does not count.
+    /// Returns the syntax error in the ignored tail of the expression, if any.
     pub(super) fn passed_over(&self) -> Option<&Sql92Error> {
         match &*self.expression {
             Expression::Tags(_) => None,
@@ -116,24 +117,24 @@ impl Selection {
         }
     }
 
-    /// Whether it is an SQL92 expression, and not one of tags.
+    /// Returns whether this is an SQL92 expression rather than a tag expression.
     pub(super) fn is_sql92(&self) -> bool {
         matches!(&*self.expression, Expression::Sql92(_))
     }
 
-    /// Whether all messages are wanted: then none has to be looked at.
+    /// Returns whether the expression matches every message, so that none has to be inspected.
     pub(super) fn is_all(&self) -> bool {
         matches!(&*self.expression, Expression::Tags(tags) if tags.is_all())
     }
 
-    /// Whether a stored message is wanted.
+    /// Returns whether a stored message matches the expression.
     pub(super) fn wants(&self, stored: &[u8]) -> bool {
         if self.is_all() {
             return true;
         }
         let Some(text) = Message::properties_of(stored) else {
-            // It was checked when it came: what cannot be read now is damaged, and the client would drop it.
-            tracing::error!("a stored message cannot be read; it is passed over");
+            // The message was validated when it was sent, so it is corrupt, and the client would drop it.
+            tracing::error!("cannot decode a stored message; skipping it");
             return false;
         };
         match &*self.expression {
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_required_stands_in_all_that_is_wanted() {
+    fn matching_messages_contain_required_substring() {
         let properties = "a\u{1}1\u{2}b\u{1}x\u{2}ab\u{1}xy\u{1}\u{2}TAGS\u{1}t\u{2}";
         let host = ([127, 0, 0, 1], 0).into();
         let message = Message {
@@ -182,7 +183,7 @@ mod tests {
         check("SQL92", "b = 'x'", "b\u{1}x", true);
         check("SQL92", "'x' = b AND a = '1'", "a\u{1}1", true);
         check("SQL92", "b = 'x' AND a = '2'", "a\u{1}2", false);
-        // It stands there, and is the end of another name, or the beginning of another value.
+        // The substring is present, but as the end of another name or the start of another value.
         check("SQL92", "b = 'xy'", "b\u{1}xy", false);
         check("SQL92", "ab = 'x'", "ab\u{1}x", false);
         check("SQL92", "ab = 'xy'", "ab\u{1}xy", true);
@@ -196,17 +197,17 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_again_is_compiled_once_and_little_is_kept() {
-        let compiled = Compiled::default();
-        let sql92 = |text: &str| compiled.get(Some("SQL92"), text).unwrap().expression;
+    fn cache_reuses_expressions_and_is_bounded() {
+        let cache = Compiled::default();
+        let sql92 = |text: &str| cache.get(Some("SQL92"), text).unwrap().expression;
         let first = sql92("n > 1");
         assert!(Arc::ptr_eq(&first, &sql92("n > 1")));
-        assert!(matches!(&*compiled.get(Some("TAG"), "n > 1").unwrap().expression, Expression::Tags(_)));
-        assert!(compiled.get(Some("SQL92"), "n >").is_err());
+        assert!(matches!(&*cache.get(Some("TAG"), "n > 1").unwrap().expression, Expression::Tags(_)));
+        assert!(cache.get(Some("SQL92"), "n >").is_err());
         let long = format!("n > {}", " ".repeat(MAX_COMPILED_LENGTH));
-        assert!(compiled.get(Some("SQL92"), &format!("{long}1")).is_ok());
-        assert_eq!(compiled.known.lock().len(), 2);
+        assert!(cache.get(Some("SQL92"), &format!("{long}1")).is_ok());
+        assert_eq!(cache.known.lock().len(), 2);
         (0..2 * MAX_COMPILED).for_each(|n| drop(sql92(&format!("n > {n}"))));
-        assert!(compiled.known.lock().len() <= MAX_COMPILED);
+        assert!(cache.known.lock().len() <= MAX_COMPILED);
     }
 }

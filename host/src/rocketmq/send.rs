@@ -1,4 +1,4 @@
-//! Messages that are sent: one, or a batch, into one queue.
+//! Send handler: stores one message or a batch in one queue.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -22,8 +22,8 @@ use super::offsets::signed;
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
 use super::traffic::Event;
 
-/// The most messages of one batch: as many as the store queues at once. A stock client's message takes over 70 bytes, so its
-/// batches reach `limits.max-message-size` first.
+/// Maximum number of messages per batch: as many as the store can queue at once. A stock client's message has
+/// over 70 bytes, so its batches reach `limits.max-message-size` first.
 const MAX_BATCH: usize = 120_000;
 
 /// The broker's region. RocketMQ: the default of `regionId`.
@@ -32,7 +32,7 @@ const REGION: &str = "DefaultRegion";
 /// The properties that the broker adds to each message.
 const TRACE_PROPERTIES: [(&str, &str); 2] = [(properties::REGION, REGION), (properties::TRACE_ON, "true")];
 
-/// At most this many bytes are added to a message by [`TRACE_PROPERTIES`].
+/// Maximum number of bytes that [`TRACE_PROPERTIES`] add to a message.
 const TRACE_BYTES: usize = 40;
 
 /// The flags that a producer may set.
@@ -42,14 +42,15 @@ const SENDER_FLAGS: i32 = sys_flag::COMPRESSED
     | sys_flag::BORN_HOST_V6
     | sys_flag::STORE_HOST_V6;
 
-/// What a request that sends is answered with, once it is durable.
+/// A future that yields the response to a send once its messages are durable.
 type Sending = Pin<Box<dyn Future<Output = Result<Answer, Refused>> + Send>>;
 
 impl Peer {
-    /// Puts what is sent into its queue; the future is its answer, once it is durable.
+    /// Appends the request's messages to their queue. The returned future yields the response once they are
+    /// durable.
     pub(super) async fn send(self: &Arc<Self>, code: RequestCode, frame: &Frame) -> Result<Sending, Refused> {
         let mut header = SendMessage::of(code, &frame.fields)?;
-        // Checked before a topic is made for it.
+        // Validate before the topic is auto-created.
         self.check_message(&header, &frame.body).await?;
         let text = header.properties.take().unwrap_or_default();
         if header.batch == Some(true) && (delay_level(&text)? > 0 || timed::is_timed(&text)) {
@@ -69,7 +70,7 @@ impl Peer {
 
         let topic = self.topic_for(&header).await?;
         let queue_id = queue_for(&header, &topic, frame.opaque)?;
-        // As it is, a delayed message waits in another topic for its time.
+        // A delayed message is stored unchanged in the delay topic until it is due.
         let (topic, stored_in) = if level > 0 { self.service.level(level).await? } else { (topic, queue_id) };
         let queue = Arc::clone(topic.queue(stored_in).ok_or_else(|| Refused::no_topic(topic.name()))?);
 
@@ -109,7 +110,7 @@ impl Peer {
         for offset in first..first + n as u64 {
             let id = MessageId { store_host: self.store_host(), physical_offset: queue.locator(offset) };
             let comma = if offset > first { "," } else { "" };
-            write!(msg_id, "{comma}{id}").expect("a String takes everything");
+            write!(msg_id, "{comma}{id}").expect("writing to a String cannot fail");
         }
         Ok(Answer::header(&SendResult {
             msg_id,
@@ -120,8 +121,9 @@ impl Peer {
         }))
     }
 
-    /// A consumer that cannot give a message back sends it to its retry topic itself: after so many times it is a
-    /// dead letter. Returns whether it is.
+    /// Redirects a retried message to the dead-letter topic once it has reached its maximum reconsume count,
+    /// and returns whether it did. A consumer sends a message to its retry topic itself when the send-back
+    /// request fails.
     async fn give_up(&self, header: &mut SendMessage) -> Result<bool, Refused> {
         let most = header.max_reconsume_times.unwrap_or(MAX_RECONSUME_TIMES);
         let is_given_up = header.reconsume_times.unwrap_or(0) >= most;
@@ -132,17 +134,17 @@ impl Peer {
         Ok(true)
     }
 
-    /// Refuses a request that is not supported, or that consumers could not decode.
+    /// Rejects a request that is not supported, or that consumers could not decode.
     async fn check_message(&self, header: &SendMessage, body: &Bytes) -> Result<(), Refused> {
         check_not_reserved(&header.topic)?;
         let (flags, text) = (header.sys_flag, header.properties.as_deref().unwrap_or_default());
         // Clients before 4.6.1 leave the property on a message that they send to their retry topic.
         let is_half = is_half_message(text) && header.reconsume_times.unwrap_or(0) == 0;
         if flags & sys_flag::TRANSACTION != 0 || is_half {
-            return Err(Refused::new(Fault::NotServed, "messages of transactions are not served"));
+            return Err(Refused::new(Fault::NotServed, "transactional messages are not supported"));
         }
         if properties::get(text, properties::REPLY_TO).is_some() {
-            return Err(Refused::new(Fault::NotServed, "requests that wait for a reply are not served"));
+            return Err(Refused::new(Fault::NotServed, "request-reply messages are not supported"));
         }
         let refuse = |remark: String| Err(Refused::new(Fault::Message, remark));
         if flags & !SENDER_FLAGS != 0 {
@@ -162,15 +164,16 @@ impl Peer {
         let (is_batch, body, limit) =
             (header.batch == Some(true), body.clone(), self.service.largest_unpacked());
         if is_batch {
-            return refuse("sysFlag says that the batch is compressed, which is not supported".to_owned());
+            return refuse("sysFlag marks the batch as compressed, which is not supported".to_owned());
         }
         match self.service.decompress(move || compression::verify(flags, &body, limit)).await? {
             Ok(()) => Ok(()),
-            Err(error) => refuse(format!("sysFlag says that the message is compressed, but {error}")),
+            Err(error) => refuse(format!("sysFlag marks the message as compressed, but {error}")),
         }
     }
 
-    /// The topic, made like the default one if it is not there. That of retries is always made, with one queue, as by RocketMQ.
+    /// Returns the request's topic, auto-creating it from the default topic if allowed. As in RocketMQ, a
+    /// retry topic is always created, with one queue.
     async fn topic_for(&self, header: &SendMessage) -> Result<Arc<QueueTopic>, Refused> {
         let queues = &self.service.queues;
         if let Some(topic) = queues.topic(&header.topic) {
@@ -186,7 +189,8 @@ impl Peer {
         Ok(queues.create(&header.topic, wanted.min(self.service.config.default_queues)).await?)
     }
 
-    /// What the messages of a request have in common. Their offsets are put in when they are read.
+    /// Returns the fields that all messages of a request share. Their offsets are filled in when they are
+    /// read.
     fn template<'a>(&self, header: &'a SendMessage, queue_id: usize) -> Message<'a> {
         Message {
             queue_id: i32::try_from(queue_id).unwrap_or(i32::MAX),
@@ -207,7 +211,7 @@ impl Peer {
     }
 }
 
-/// The messages of a request: those of its batch, or the single one with these properties.
+/// Returns the messages of a request: those of its batch, or a single message with these properties.
 fn records<'a>(
     header: &SendMessage,
     properties: &'a str,
@@ -218,7 +222,8 @@ fn records<'a>(
     single.map(Ok).into_iter().chain(batch)
 }
 
-/// Checks the messages of a request. Returns their number, and the bytes of their bodies and properties.
+/// Validates the messages of a request. Returns their number and the total bytes of their bodies and
+/// properties.
 fn measure<'a>(
     header: &SendMessage,
     records: impl Iterator<Item = Result<Record<'a>, MessageError>>,
@@ -229,16 +234,16 @@ fn measure<'a>(
         let Record { body, properties: text, .. } = record?;
         if header.batch == Some(true) {
             if delay_level(text)? > 0 || timed::is_timed(text) {
-                return refuse("a message of a batch cannot be delayed");
+                return refuse("a message in a batch cannot be delayed");
             }
             if is_half_message(text) || properties::get(text, properties::REPLY_TO).is_some() {
-                return refuse("a message of a batch cannot be part of a transaction or wait for a reply");
+                return refuse("a message in a batch cannot be transactional or a request that expects a reply");
             }
         }
         (n, bytes) = (n + 1, bytes + body.len() + text.len());
     }
     match n {
-        0 => refuse("the batch holds no message"),
+        0 => refuse("the batch is empty"),
         1..=MAX_BATCH => Ok((n, bytes)),
         _ => refuse(&format!("the batch has {n} messages; the limit is {MAX_BATCH}")),
     }
@@ -249,7 +254,7 @@ fn is_half_message(text: &str) -> bool {
         .is_some_and(|flag| flag.eq_ignore_ascii_case("true"))
 }
 
-/// The delay level of a message; 0 if it has none. RocketMQ writes −1 for none, too.
+/// Returns the delay level of a message, or 0 if it has none. RocketMQ also writes −1 for none.
 fn delay_level(text: &str) -> Result<usize, Refused> {
     let Some(level) = properties::get(text, properties::DELAY) else { return Ok(0) };
     match level.parse::<i32>() {
@@ -260,7 +265,7 @@ fn delay_level(text: &str) -> Result<usize, Refused> {
 
 fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<usize, Refused> {
     match usize::try_from(header.queue_id) {
-        // The broker chooses: any will do.
+        // A negative queue ID lets the broker choose any queue.
         Err(_negative) => Ok((opaque.unsigned_abs() as usize) % topic.len()),
         Ok(queue_id) if queue_id < topic.len() => Ok(queue_id),
         Ok(queue_id) => {
@@ -271,7 +276,8 @@ fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<us
     }
 }
 
-/// The properties as they are stored: without forged retry marks, and with those for traces if they fit.
+/// Returns the properties to store: without forged retry properties, and with the trace properties if they
+/// fit.
 fn stored_properties(sent: &str, topic: &str) -> String {
     let is_marked = sent.contains("WEIR_") && topic != GATEWAY_RETRY_TOPIC;
     let mut text = if is_marked { marks::unmarked(sent) } else { sent.to_owned() };

@@ -1,4 +1,4 @@
-//! Traffic statistics as RocketMQ's tools read them: sums over the last minute, hour and day. Kept in memory.
+//! Traffic statistics for RocketMQ's tools: sums over the last minute, hour and day, held in memory.
 //!
 //! Source: RocketMQ `BrokerStatsManager`, `StatsItem`, `BrokerStats`.
 
@@ -21,17 +21,18 @@ const DAY: i64 = 24 * HOUR;
 /// The length of each window and of its buckets, in milliseconds.
 const WINDOWS: [(i64, i64); 3] = [(MINUTE, 10 * SECOND), (HOUR, 10 * MINUTE), (DAY, HOUR)];
 
-/// The most series, of up to 2 KiB each. Further topics and groups count only for the broker, until older series are idle for a day.
+/// Maximum number of series, of up to 2 KiB each. Further topics and groups count only towards the broker's
+/// totals, until older series have been idle for a day.
 const MAX_SERIES: usize = 30_000;
 
-/// What happened to messages.
+/// The kind of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Event {
-    /// They were stored. The key is the topic.
+    /// Messages were stored. The key is the topic.
     Put,
-    /// They were pulled. The key is `topic@group`.
+    /// Messages were pulled. The key is `topic@group`.
     Get,
-    /// A consumer sent them back. The key is `topic@group`.
+    /// A consumer sent messages back. The key is `topic@group`.
     SendBack,
 }
 
@@ -52,7 +53,7 @@ impl Sums {
     }
 }
 
-/// For each window, the buckets with traffic and the times at which they begin, oldest first.
+/// For each window, the non-empty buckets with their start times, oldest first.
 #[derive(Default)]
 struct Series([VecDeque<(i64, Sums)>; 3]);
 
@@ -68,7 +69,8 @@ impl Series {
         }
     }
 
-    /// The sums of a window and the seconds that it covers: whole buckets, but nothing before `started`.
+    /// Returns the sums of a window and the seconds that it covers: whole buckets, but nothing before
+    /// `started`.
     fn window(&self, window: usize, started: i64, now: i64) -> (Sums, f64) {
         let (length, step) = WINDOWS[window];
         let begin = now - now % step - length;
@@ -83,9 +85,9 @@ impl Series {
 struct Total {
     series: Series,
     sums: Sums,
-    /// The day of the last call, counted from 1970 in UTC.
+    /// The UTC day of the last update, counted from the Unix epoch.
     day: i64,
-    /// The number of messages when yesterday began, and when today began.
+    /// The message count at the start of yesterday and at the start of today.
     mornings: [u64; 2],
 }
 
@@ -101,9 +103,9 @@ impl Total {
     }
 }
 
-/// All statistics.
+/// The traffic statistics of the broker, its topics and its groups.
 pub(super) struct Traffic {
-    /// In milliseconds since 1970.
+    /// The start time of the broker, in milliseconds since the Unix epoch.
     started: i64,
     state: Mutex<State>,
 }
@@ -155,7 +157,7 @@ impl Traffic {
         self.state.lock().series.retain(|(_, key), _| !key.ends_with(&suffix));
     }
 
-    /// The messages a second that a group has pulled from a topic over the last minute.
+    /// Returns the messages per second that a group has pulled from a topic over the last minute.
     pub(super) fn get_rate(&self, topic: &str, group: &str) -> f64 {
         let state = self.state.lock();
         let series = state.series.get(&(Event::Get, format!("{topic}@{group}")));
@@ -167,7 +169,8 @@ impl Traffic {
         sums.messages as f64 / seconds
     }
 
-    /// A statistic by RocketMQ's name for it; `None` if it is unknown or its key has had no traffic.
+    /// Returns a statistic by its RocketMQ name, or `None` if the name is unknown or the key has had no
+    /// traffic.
     fn view(&self, name: &str, key: &str, cluster: &str, now: i64) -> Option<Value> {
         let state = self.state.lock();
         let of = |event| state.series.get(&(event, key.to_owned()));
@@ -194,7 +197,7 @@ impl Traffic {
         Some(json!({ "statsMinute": item(0)?, "statsHour": item(1)?, "statsDay": item(2)? }))
     }
 
-    /// The entries of the broker's runtime information that describe traffic.
+    /// Returns the entries of the broker's runtime information that describe traffic.
     fn runtime_entries(&self, now: i64) -> Vec<(String, String)> {
         let state = &mut *self.state.lock();
         let mut entries = vec![
@@ -220,7 +223,7 @@ impl Traffic {
 }
 
 impl Peer {
-    /// One statistic (315).
+    /// Returns one statistic (request 315).
     pub(super) fn traffic_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
         let ViewStats { stats_name: name, stats_key: key } = ViewStats::read(&frame.fields)?;
         match self.service.traffic.view(&name, &key, &self.service.cluster, now()) {
@@ -229,7 +232,8 @@ impl Peer {
         }
     }
 
-    /// What the tools show of a broker (28). What they would show of its queues of requests is 0: there are none.
+    /// Returns the broker's runtime information (request 28). weir has no request queues, so their metrics
+    /// are 0.
     pub(super) fn runtime_info(&self) -> Answer {
         let mut table = json!({ "brokerVersionDesc": concat!("weir ", env!("CARGO_PKG_VERSION")), "brokerActive": "true" });
         for of in ["sendThreadPoolQueue", "pullThreadPoolQueue", "ackThreadPoolQueue"] {
@@ -249,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn traffic_leaves_each_window_in_turn() {
+    fn traffic_expires_from_each_window() {
         let start = 20_000 * DAY;
         let traffic = Traffic::new(start);
         for at in [0, 5 * SECOND] {

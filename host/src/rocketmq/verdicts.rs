@@ -12,7 +12,7 @@ use weir_wire::rocketmq::{Message, MessageId};
 use super::Service;
 
 impl Service {
-    /// Records the first verdicts of a batch: one for each of the physical offsets.
+    /// Records the leading verdicts of a batch, one for each physical offset.
     pub(super) fn record(
         &self,
         topic: &str,
@@ -28,7 +28,8 @@ impl Service {
     }
 }
 
-/// Sends a gateway's verdicts to open traces. They are not kept, because another instance may evaluate the next message.
+/// Returns an observer that sends a gateway's verdicts to open traces. They are not stored, because another
+/// instance may evaluate the next message.
 pub(crate) fn trace_gateway(decisions: GroupDecisions) -> VerdictObserver {
     Box::new(move |topic, group, messages, verdicts| {
         if !decisions.is_traced() {
@@ -47,7 +48,7 @@ pub(crate) fn trace_gateway(decisions: GroupDecisions) -> VerdictObserver {
     })
 }
 
-/// Verdicts as the decision log takes them.
+/// Converts verdicts to a batch record for the decision log.
 pub(super) fn batch_of(verdicts: &Verdicts, physical_offsets: impl IntoIterator<Item = i64>) -> GroupBatch {
     let mut batch = GroupBatch::new(&verdicts.filters);
     for (verdict, offset) in verdicts.each.iter().zip(physical_offsets) {

@@ -1,6 +1,7 @@
-//! Bytes to commands and back. Pure: no I/O, no tokio, no opinion on what a topic is.
+//! Wire protocol codecs for Pulsar and RocketMQ, with no I/O, no tokio and no topic semantics.
 //!
-//! One module a protocol. Nothing here waits, locks or logs; every function can be called from anywhere.
+//! There is one module per protocol. Nothing here blocks, locks or logs, so every function can be called from
+//! any context.
 
 pub mod pulsar;
 pub mod rocketmq;

@@ -1,15 +1,15 @@
-//! The Pulsar binary protocol: frames, commands, stored entries.
+//! The Pulsar binary protocol: frames, commands and stored entries.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | [`frame`] | cuts a stream of bytes into frames, and writes frames |
-//! | [`command`] | the commands that frames carry |
-//! | [`metadata`] | what producers say of entries and messages |
-//! | [`entry`] | reads a stored entry message by message, rewrites it to a part of a batch, makes new ones |
-//! | [`codec`] | the four compressions, with bounds |
-//! | [`ack_set`] | which messages of a batch are still to be acknowledged |
+//! | [`frame`] | Splits a byte stream into frames, and encodes frames |
+//! | [`command`] | The commands that frames carry |
+//! | [`metadata`] | Producer metadata of entries and messages |
+//! | [`entry`] | Reads the messages of a stored entry, rewrites filtered batches, and builds new entries |
+//! | [`codec`] | The four compression codecs, with size limits |
+//! | [`ack_set`] | Bit set of the unacknowledged messages of a batch |
 //!
-//! Which error code stands for which failure is the server's business: here is only [`ServerError`].
+//! This module only defines [`ServerError`]. The server decides which code to use for which failure.
 
 pub mod ack_set;
 pub mod codec;
@@ -24,15 +24,16 @@ pub use entry::{Entry, EntryError, OpenEntry};
 pub use frame::{DecodeError, Decoder, Frame, Limits};
 pub use metadata::{MessageMetadata, SingleMessageMetadata};
 
-/// The protocol version that is spoken here. A server answers the lower of its own and the client's.
+/// The supported protocol version. A server responds with the lower of its own version and the client's.
 pub const PROTOCOL_VERSION: i32 = 21;
 
-/// The largest payload with metadata, in bytes, unless a server says otherwise. Pulsar: `maxMessageSize`.
+/// Default maximum size in bytes of a payload with its metadata. Pulsar: `maxMessageSize`.
 pub const DEFAULT_MAX_MESSAGE_SIZE: usize = 5 * 1024 * 1024;
 
-/// What a frame may have beyond the largest message, for its command and lengths.
+/// Allowance for a frame's command and length fields on top of the maximum message size.
+///
 /// Source: Pulsar `Commands.MESSAGE_SIZE_FRAME_PADDING`.
 pub const FRAME_PADDING: usize = 10 * 1024;
 
-/// The request id of what answers no request: −1, which is this as an unsigned number.
+/// The request ID of a command that responds to no request: −1 as an unsigned number.
 pub const NO_REQUEST: u64 = u64::MAX;

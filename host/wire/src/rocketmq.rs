@@ -1,20 +1,20 @@
-//! The RocketMQ remoting protocol: frames, headers, bodies, stored messages.
+//! The RocketMQ remoting protocol: frames, headers, bodies and stored messages.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | [`frame`] | cuts a stream of bytes into frames, and writes frames; both header encodings |
-//! | [`code`] | the numbers of requests and responses |
-//! | [`fields`] | the named texts of a header, and reading typed values from them |
-//! | [`header`] | the typed headers of requests and responses |
-//! | [`body`] | bodies in JSON: heartbeats, routes, members of a group |
-//! | [`json`] | the JSON that RocketMQ writes, which is not always JSON |
-//! | [`message`] | a stored message, and the ids that are made of it |
-//! | [`batch`] | the records of a batch of messages that is sent |
-//! | [`properties`] | the properties of a message, in one text |
-//! | [`compression`] | packed bodies, with bounds |
-//! | [`legacy`] | converts stored messages for older clients |
+//! | [`frame`] | Splits a byte stream into frames, and encodes frames, in both header encodings |
+//! | [`code`] | Request and response codes |
+//! | [`fields`] | The string fields of a header, with typed access |
+//! | [`header`] | Typed request and response headers |
+//! | [`body`] | JSON bodies: heartbeats, routes and group members |
+//! | [`json`] | RocketMQ's non-standard JSON dialect |
+//! | [`message`] | The stored message format and message IDs |
+//! | [`batch`] | The records of a batch send request |
+//! | [`properties`] | The encoding of message properties as one string |
+//! | [`compression`] | Body compression, with size limits |
+//! | [`legacy`] | Converts stored messages for older clients |
 //!
-//! Which code stands for which failure is the server's business: here is only [`ResponseCode`].
+//! This module only defines [`ResponseCode`]. The server decides which code to use for which failure.
 
 pub mod batch;
 pub mod body;
@@ -33,20 +33,22 @@ pub use fields::{FieldError, Fields};
 pub use frame::{Decoder, Encoding, Frame, Language, Limits};
 pub use message::{Message, MessageId};
 
-/// The version that is spoken here, as an ordinal of RocketMQ's `MQVersion`: that of 4.2.0. Consumers with an
-/// SQL92 expression want at least 232 in the answer to their heartbeat.
+/// The reported protocol version: the `MQVersion` ordinal of RocketMQ 4.2.0. Consumers with an SQL92
+/// expression require at least 232 in the heartbeat response.
 pub const PROTOCOL_VERSION: i32 = 252;
 
-/// The largest frame, without its first four bytes. RocketMQ: `frameMaxLength`.
+/// Maximum frame size, excluding the four-byte length prefix. RocketMQ: `frameMaxLength`.
 pub const MAX_FRAME: usize = 16 * 1024 * 1024;
 
-/// The largest header: the longest properties of a message, with each byte escaped, and room for the rest.
+/// Maximum header size: enough for the longest message properties with every byte escaped, plus the other
+/// fields.
 pub const MAX_HEADER: usize = 256 * 1024;
 
-/// The most fields of a header. The longest that RocketMQ knows has about twenty.
+/// Maximum number of header fields. RocketMQ's largest header has about twenty.
 pub const MAX_FIELDS: usize = 128;
 
-/// The checksum that RocketMQ uses everywhere: CRC-32 without its highest bit. Nothing has 0.
+/// Computes the checksum that RocketMQ uses everywhere: CRC-32 with the highest bit cleared. Empty input
+/// gives 0.
 pub fn crc31(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes) & 0x7fff_ffff
 }
@@ -58,7 +60,7 @@ mod tests {
     use super::crc31;
 
     #[test]
-    fn checksums_are_those_of_rocketmq() {
+    fn checksums_match_rocketmq() {
         assert_eq!(crc31(b"123456789"), 1_274_296_614);
         assert_eq!(crc31(b"hello 0"), 552_077_809);
         assert_eq!(crc31(b""), 0);

@@ -1,7 +1,9 @@
-//! The compressions of payloads, with bounds on what a peer can make us unpack.
+//! Payload compression codecs, with limits on the decompressed size.
 //!
-//! Source of the formats: LZ4 and Snappy are bare blocks, without frames (but for the Rust client's Snappy); ZLIB has
-//! its header; ZSTD is one frame. Pulsar `org.apache.pulsar.common.compression`.
+//! LZ4 and Snappy payloads are raw blocks without framing, except for the Rust client's Snappy. ZLIB has its
+//! header, and ZSTD is one frame.
+//!
+//! Source: Pulsar `org.apache.pulsar.common.compression`.
 
 use std::io::{ErrorKind, Read, Write};
 
@@ -12,49 +14,49 @@ use flate2::write::ZlibEncoder;
 
 use super::command::CompressionType;
 
-/// The most that a payload may have when it is unpacked, in bytes, unless the caller says otherwise.
-/// A producer packs before its size is checked, so this is more than the largest message.
+/// Default maximum size in bytes of a decompressed payload. It exceeds the maximum message size, because
+/// producers compress before the size is checked.
 pub const MAX_UNCOMPRESSED_SIZE: usize = 64 * 1024 * 1024;
 
-/// LZ4 and Snappy need room for all of the result at once. Neither can grow its input more than this
-/// (a byte of LZ4 copies at most 255, three bytes of Snappy 64), so more is announced only by a liar.
+/// Maximum expansion ratio of LZ4 and Snappy, which need the whole output allocated in advance. One byte of
+/// LZ4 copies at most 255 bytes, and three bytes of Snappy copy 64, so a larger declared size must be wrong.
 const MAX_BLOCK_GROWTH: usize = 256;
 
 /// ZSTD's level 3, the default of all clients.
 const ZSTD_LEVEL: i32 = 3;
 
-/// Why a payload cannot be packed or unpacked.
+/// The reason why a payload cannot be compressed or decompressed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// It would be larger than is taken.
-    #[error("the payload has {announced} bytes when unpacked; at most {limit} are taken")]
+    /// The declared size exceeds the limit.
+    #[error("the decompressed payload has {announced} bytes; the limit is {limit}")]
     TooLarge {
-        /// What its metadata say.
+        /// The size in the metadata.
         announced: usize,
-        /// What the caller allows.
+        /// The caller's limit.
         limit: usize,
     },
-    /// It has another size than its metadata say.
-    #[error("the payload has {actual} bytes when unpacked, its metadata say {announced}")]
+    /// The decompressed size differs from the declared size.
+    #[error("the decompressed payload has {actual} bytes, but its metadata declares {announced}")]
     Size {
-        /// What its metadata say.
+        /// The size in the metadata.
         announced: usize,
-        /// What came out, or the least that would.
+        /// The actual size, or the bound on it that contradicts the metadata.
         actual: usize,
     },
-    /// It is not what its metadata say.
-    #[error("the payload is not {compression:?}")]
+    /// The payload is not valid for its declared codec.
+    #[error("the payload is not valid {compression:?} data")]
     Corrupt {
-        /// What its metadata say.
+        /// The codec in the metadata.
         compression: CompressionType,
-        /// What the codec found.
+        /// The codec's error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
-/// Unpacks a payload of which its metadata say that it has `size` bytes, at most `limit`. Without
-/// compression it is given back as it is, and `size` is not looked at: not all clients set it.
+/// Decompresses a payload whose metadata declares `size` bytes, up to `limit`. An uncompressed payload is
+/// returned unchanged and `size` is ignored, because not all clients set it.
 ///
 /// # Errors
 /// See [`CodecError`].
@@ -83,10 +85,10 @@ pub fn decompress(
     }
 }
 
-/// Packs what is left of a payload as `whole` was packed.
+/// Compresses the filtered part of a payload in the same format as the `original`.
 ///
 /// # Errors
-/// When it is larger than the codec takes.
+/// When the payload is too large for the codec.
 pub fn compress_as(compression: CompressionType, whole: &[u8], payload: &Bytes) -> Result<Bytes, CodecError> {
     if compression != CompressionType::Snappy || !whole.starts_with(SNAPPY_STREAM) {
         return compress(compression, payload);
@@ -98,10 +100,10 @@ pub fn compress_as(compression: CompressionType, whole: &[u8], payload: &Bytes) 
     Ok(packed.into())
 }
 
-/// Packs a payload.
+/// Compresses a payload.
 ///
 /// # Errors
-/// When it is larger than the codec takes.
+/// When the payload is too large for the codec.
 pub fn compress(compression: CompressionType, payload: &Bytes) -> Result<Bytes, CodecError> {
     Ok(match compression {
         CompressionType::None => payload.clone(),
@@ -128,8 +130,8 @@ fn lz4(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
     Ok(unpacked)
 }
 
-/// What a stream of Snappy frames begins with. The Rust client sends such streams and reads nothing else, where all
-/// others have a bare block.
+/// The magic bytes of the Snappy frame format. The Rust client sends and reads only this format; all other
+/// clients use a raw block.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\0\0sNaPpY";
 
 fn snappy(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
@@ -140,7 +142,7 @@ fn snappy(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
         return Ok(unpacked);
     }
     check_growth(packed, size)?;
-    // The block says its size itself, and the decoder makes room for that.
+    // The block declares its own size, and the decoder allocates that much.
     let actual = snap::raw::decompress_len(packed).map_err(corrupt(CompressionType::Snappy))?;
     if actual != size {
         return Err(CodecError::Size { announced: size, actual });
@@ -150,10 +152,10 @@ fn snappy(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
 
 fn zlib(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
     let mut unpacked = Vec::new();
-    // One byte more than announced shows that there is more.
+    // Read one byte more than declared, to detect excess data.
     let end = size as u64 + 1;
     match ZlibDecoder::new(packed).take(end).read_to_end(&mut unpacked) {
-        // The Java client flushes its streams and never ends them. Whether all of it is there is seen by its size.
+        // The Java client flushes its streams but never finishes them. The size check detects truncation.
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(corrupt(CompressionType::Zlib)(error)),
         _ => Ok(unpacked),
     }
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_packed_comes_back() {
+    fn compression_round_trips() {
         for compression in PACKED {
             for payload in [Bytes::new(), text()] {
                 let packed = compress(compression, &payload).unwrap();
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zlib_stream_may_lack_its_end_but_none_of_its_bytes() {
+    fn zlib_stream_may_be_unfinished_but_not_truncated() {
         let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
         encoder.write_all(&text()).unwrap();
         encoder.flush().unwrap();
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snappy_stream_is_read_and_stays_one() {
+    fn snappy_frame_format_is_preserved() {
         let stream = compress_as(CompressionType::Snappy, SNAPPY_STREAM, &text()).unwrap();
         assert!(stream.starts_with(SNAPPY_STREAM));
         assert_eq!(
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_unpacked_beyond_the_limit() {
+    fn declared_size_over_limit_is_rejected() {
         for compression in PACKED {
             let packed = compress(compression, &text()).unwrap();
             let error = decompress(compression, packed.clone(), text().len(), 100).unwrap_err();
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn another_size_than_announced_is_refused() {
+    fn size_mismatch_is_rejected() {
         for compression in PACKED {
             let packed = compress(compression, &text()).unwrap();
             for announced in [0, 10, 3699, 3701] {
@@ -246,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_is_refused() {
+    fn random_bytes_are_rejected() {
         let noise = Bytes::from_static(&[0xc3, 0x91, 0x17, 0xfe, 0x00, 0x42, 0x99]);
         for compression in PACKED {
             let error = decompress(compression, noise.clone(), 1000, 1 << 20).unwrap_err();
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_block_makes_no_large_room() {
+    fn small_block_cannot_cause_large_allocation() {
         let packed = Bytes::from_static(&[0x1f, 0x61]);
         for compression in [CompressionType::Lz4, CompressionType::Snappy] {
             let error = decompress(compression, packed.clone(), 1 << 25, 1 << 26).unwrap_err();
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn without_compression_the_size_is_not_looked_at() {
+    fn size_is_ignored_without_compression() {
         assert_eq!(decompress(CompressionType::None, text(), 0, 1).unwrap(), text());
     }
 }

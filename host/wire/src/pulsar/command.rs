@@ -1,12 +1,12 @@
-//! Commands: what a frame says.
+//! Pulsar protocol commands.
 //!
-//! The messages are written by hand after `PulsarApi.proto`, for prost: no compiler of protobuf is
-//! needed to build. Optional fields are `Option`s, so that a zero can be sent where clients want one, and
-//! have a getter that knows the default. A command's number is the number of its field in `BaseCommand`
-//! too, which is why that message needs no struct.
+//! The prost messages are written by hand from `PulsarApi.proto`, so the build needs no protobuf compiler.
+//! Optional fields are `Option`s, so that an explicit zero can be sent where clients require one, and each
+//! has a getter that applies the default. A command's type number is also its field number in `BaseCommand`,
+//! so that message needs no struct.
 //!
-//! What 5.0 adds (70 to 81) is not here: no server offers it unasked, and a frame that carries one is
-//! [`Frame::Unknown`](super::Frame::Unknown).
+//! The commands added in Pulsar 5.0 (70 to 81) are omitted: no server sends them unsolicited, and a frame
+//! with one decodes as [`Frame::Unknown`](super::Frame::Unknown).
 
 mod connection;
 mod consuming;
@@ -33,23 +33,23 @@ pub use transactions::*;
 use super::fields::{put_bytes_key, put_varint_field, varint_len};
 use super::frame::DecodeError;
 
-/// Makes [`Command`] from the table of commands: number, Pulsar's name, variant, message.
+/// Defines [`Command`] from a table of type number, Pulsar name, variant and message.
 macro_rules! commands {
     ($($number:literal $name:literal $variant:ident($message:ident),)*) => {
-        /// A command.
+        /// A Pulsar protocol command.
         #[derive(Clone, Debug, PartialEq)]
-        #[expect(missing_docs, reason = "each variant is the message of its name, which says what it is for")]
+        #[expect(missing_docs, reason = "each variant wraps the message of the same name, which is documented")]
         pub enum Command {
             $($variant($message),)*
         }
 
         impl Command {
-            /// Its number on the wire.
+            /// Returns the command's type number on the wire.
             pub fn number(&self) -> i32 {
                 match self { $(Self::$variant(_) => $number,)* }
             }
 
-            /// Its name in `PulsarApi.proto`: `GET_TOPICS_OF_NAMESPACE`, for one.
+            /// Returns the command's name in `PulsarApi.proto`, such as `GET_TOPICS_OF_NAMESPACE`.
             pub fn name(&self) -> &'static str {
                 match self { $(Self::$variant(_) => $name,)* }
             }
@@ -70,7 +70,7 @@ macro_rules! commands {
             }
         }
 
-        /// The name of the command of a number; `None` for one that is not served.
+        /// Returns the name for a command type number, or `None` if the command is not supported.
         pub(super) fn name_of(number: i32) -> Option<&'static str> {
             match number { $($number => Some($name),)* _ => None }
         }
@@ -81,7 +81,7 @@ macro_rules! commands {
             }
         })*
 
-        /// One of each, with every required field and no other.
+        /// Returns one instance of each command, with only its required fields.
         #[cfg(test)]
         pub(super) fn one_of_each() -> Vec<Command> {
             vec![$(Command::$variant($message::default()),)*]
@@ -151,24 +151,25 @@ commands! {
 }
 
 impl Command {
-    /// How many bytes [`Command::encode`] writes.
+    /// Returns the number of bytes that [`Command::encode`] writes.
     pub fn encoded_len(&self) -> usize {
         self.encoded_len_with(0)
     }
 
-    /// The same, with so many bytes of fields behind those of its body.
+    /// Returns the encoded length with `extra` bytes of fields appended to the body.
     pub(super) fn encoded_len_with(&self, more: usize) -> usize {
         let body = self.body_len() + more;
         let number = self.number() as u64;
         1 + varint_len(number) + varint_len(number << 3) + varint_len(body as u64) + body
     }
 
-    /// Writes it as a `BaseCommand`.
+    /// Encodes the command as a `BaseCommand`.
     pub fn encode(&self, out: &mut impl BufMut) {
         self.encode_before(0, out);
     }
 
-    /// The same; so many bytes of fields of its body are to be written behind it.
+    /// Encodes the command with a body length that includes `extra` bytes of fields, which the caller
+    /// appends.
     pub(super) fn encode_before(&self, more: usize, out: &mut impl BufMut) {
         let number = self.number();
         put_varint_field(1, number as u64, out);
@@ -176,25 +177,24 @@ impl Command {
         self.encode_body(out);
     }
 
-    /// Reads the body of the command `number`, in which at most `budget` fields may lie.
-    ///
-    /// `Ok(None)`: a command that is not served.
+    /// Decodes the body of command type `number`, which may have at most `budget` fields. Returns `Ok(None)`
+    /// for an unsupported command.
     ///
     /// # Errors
-    /// When a required field is missing, or the bytes are not its message.
+    /// When a required field is missing, or the bytes are not a valid message.
     pub(super) fn decode(number: i32, body: Bytes, mut budget: usize) -> Result<Option<Self>, DecodeError> {
         if let Some(shape) = shape::of_command(number) {
             shape.check(&body, &mut budget)?;
         }
         Self::decode_body(number, body).map_err(|source| DecodeError::Malformed {
-            command: name_of(number).unwrap_or("a command that is not served"),
+            command: name_of(number).unwrap_or("an unsupported command"),
             source,
         })
     }
 }
 
 impl KeyValue {
-    /// A property.
+    /// Creates a property.
     pub fn new(key: impl Into<String>, value: impl Into<String>) -> Self {
         Self { key: key.into(), value: value.into() }
     }

@@ -1,17 +1,17 @@
-//! Stored entries: what a producer sent, from the checksum on, read message by message.
+//! Stored entries: the bytes that a producer sent, from the checksum on, read message by message.
 //!
 //! ```text
-//! [0x0e02, u32 n, n bytes of broker metadata]   what a broker with interceptors adds; skipped
+//! [0x0e02, u32 n, n bytes of broker metadata]   added by a broker with interceptors; skipped
 //! [0x0e01, u32 CRC32C of all that follows]
 //! u32 metadata length | metadata | payload
 //! ```
 //!
-//! If the metadata have a number of messages, the payload, unpacked, is a batch: for each message a u32
-//! length, its metadata, its payload.
+//! If the metadata has a message count, the decompressed payload is a batch: for each message a u32 length,
+//! its metadata and its payload.
 //!
-//! An entry is never encoded anew from its decoded metadata: fields that we do not know would be lost.
-//! [`OpenEntry::keep`] (`entry/rewrite.rs`) edits the bytes. `entry/message.rs` reads single messages,
-//! `entry/build.rs` makes entries.
+//! An entry is never re-encoded from its decoded metadata, because unknown fields would be lost. Instead,
+//! [`OpenEntry::keep`] (`entry/rewrite.rs`) edits the bytes. `entry/message.rs` reads single messages, and
+//! `entry/build.rs` builds entries.
 
 mod build;
 mod message;
@@ -33,109 +33,108 @@ use super::metadata::MessageMetadata;
 use message::{BATCHED, Parsed, Span, Texts, parse};
 use outline::{Outline, tag};
 
-/// Announces the checksum.
+/// Magic number that precedes the checksum.
 const CHECKSUM_MAGIC: u16 = 0x0e01;
 
-/// Announces a broker's metadata.
+/// Magic number that precedes broker entry metadata.
 const BROKER_MAGIC: u16 = 0x0e02;
 
-/// How many fields the metadata of an entry may have for [`Entry::metadata`], those of its properties included. A field
-/// takes at most some 40 bytes when it is decoded, so this is 2.5 MiB beside the texts themselves.
+/// Maximum number of metadata fields that [`Entry::metadata`] decodes, including those of properties. A
+/// decoded field uses at most about 40 bytes, so this is 2.5 MiB plus the strings.
 const MAX_METADATA_FIELDS: usize = 64 * 1024;
 
-/// Why an entry cannot be read or rewritten.
+/// The reason why an entry cannot be read or rewritten.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EntryError {
-    /// It ends too early.
-    #[error("the entry ends within its {0}")]
+    /// The entry is truncated.
+    #[error("the entry is truncated in its {0}")]
     Cut(&'static str),
-    /// Its checksum is another one.
-    #[error("the entry has crc32c {actual:08x}, its producer wrote {announced:08x}")]
+    /// The checksum does not match.
+    #[error("the entry's crc32c is {actual:08x}, but its producer wrote {announced:08x}")]
     Checksum {
-        /// What the entry says.
+        /// The checksum stored in the entry.
         announced: u32,
-        /// What its bytes give.
+        /// The checksum computed from its bytes.
         actual: u32,
     },
-    /// Its metadata cannot be read.
-    #[error("the entry's metadata cannot be read: {0}")]
+    /// The metadata is invalid.
+    #[error("invalid entry metadata: {0}")]
     Metadata(String),
-    /// Its producer's key is needed to read it.
+    /// The entry is encrypted with its producer's key.
     #[error("the entry is encrypted")]
     Encrypted,
-    /// A compression that is not known.
-    #[error("the entry has the unknown compression {0}")]
+    /// The compression type is unknown.
+    #[error("the entry has unknown compression type {0}")]
     Compression(i32),
-    /// It cannot be unpacked.
+    /// The payload cannot be compressed or decompressed.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// Its metadata give a number of messages that cannot be.
-    #[error("a batch of {announced} messages cannot lie in {bytes} bytes")]
+    /// The message count in the metadata is impossible.
+    #[error("invalid batch size: {announced} messages in {bytes} bytes")]
     BatchSize {
-        /// What its metadata say.
+        /// The message count in the metadata.
         announced: i32,
-        /// The size of its unpacked payload.
+        /// The size of the decompressed payload.
         bytes: usize,
     },
-    /// A message of its batch cannot be read.
+    /// A message in the batch is invalid.
     #[error("message {index} of the batch: {reason}")]
     Batched {
-        /// Which message, from 0.
+        /// The index of the message.
         index: usize,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
-    /// Its payload goes on after its last message.
-    #[error("the last message of the batch is followed by more (bytes: {bytes})")]
+    /// The payload continues after the last message.
+    #[error("the batch has trailing data after its last message (bytes: {bytes})")]
     AfterBatch {
-        /// How many bytes.
+        /// The number of trailing bytes.
         bytes: usize,
     },
-    /// What is given as the parts of a message is something else.
-    #[error("the entries are not all parts of one message, in order")]
+    /// The entries are not the complete, ordered chunks of one message.
+    #[error("the entries are not the complete, ordered chunks of one message")]
     Parts,
-    /// It was asked to leave out messages, and is not a batch that can do so.
-    #[error("a part of the entry cannot be kept: {0}")]
+    /// Messages cannot be removed from this entry.
+    #[error("cannot remove messages from the entry: {0}")]
     NotDivisible(&'static str),
 }
 
-/// What an entry's producer wants of those who deliver it.
+/// The metadata of an entry that affects how it is dispatched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// The time before which it is not to be delivered, in milliseconds since 1970.
+    /// The earliest delivery time, in milliseconds since the Unix epoch.
     pub deliver_at: Option<u64>,
-    /// It is one of several chunks of a message.
+    /// Set if the entry is one of several chunks of a message.
     pub chunk: Option<Chunk>,
 }
 
-/// A part of a message that is larger than an entry may be.
+/// One chunk of a message that is too large for a single entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// What all chunks of the message say, and no other one's: UTF-8, where it lies in the entry.
+    /// The ID that all chunks of the message share: UTF-8, sliced from the entry.
     pub uuid: Bytes,
-    /// Its number, from 0.
+    /// The index of this chunk.
     pub nth: u64,
-    /// How many there are.
+    /// The total number of chunks.
     pub chunks: u64,
 }
 
-/// What the field `deliver_at_time` begins with, and `uuid`: a number of more than 15 has two bytes, and here is the first.
+/// The first key bytes of the fields `deliver_at_time` and `uuid`. Field numbers above 15 have two-byte keys.
 const DELIVER_AT_TIME_KEY: u8 = (tag::DELIVER_AT_TIME << 3 | 0x80) as u8;
 const UUID_KEY: u8 = (tag::UUID << 3 | 2 | 0x80) as u8;
 
-/// The head of an entry; that of one that cannot be read is empty. Looks at its metadata only, and decodes nothing else of
-/// them.
+/// Returns the dispatch metadata of an entry, or the default if the entry is invalid. Decodes no other field.
 pub fn head(stored: &Bytes) -> Head {
     let Ok(layout) = Layout::of(stored) else { return Head::default() };
-    // Most have neither, and one look for the first bytes of those fields says so.
+    // Most entries have neither field, which one search for their key bytes shows.
     if memchr::memchr2(DELIVER_AT_TIME_KEY, UUID_KEY, &stored[layout.metadata.clone()]).is_none() {
         return Head::default();
     }
     let (mut deliver_at, mut uuid, mut nth, mut chunks) = (None, None, 0, 0);
     for field in fields(&stored[layout.metadata]).map_while(Result::ok) {
         match (field.tag, field.value) {
-            // Below 0 it is of long ago.
+            // A negative time is in the past.
             (tag::DELIVER_AT_TIME, Value::Varint(time)) => {
                 deliver_at = i64::try_from(time).is_ok().then_some(time);
             }
@@ -149,23 +148,23 @@ pub fn head(stored: &Bytes) -> Head {
     Head { deliver_at, chunk }
 }
 
-/// A stored entry, not unpacked yet.
+/// A stored entry whose payload has not been decompressed.
 #[derive(Clone, Debug)]
 pub struct Entry {
     stored: Bytes,
     layout: Layout,
     outline: Outline,
-    /// What the metadata say of its message, if it has only one.
+    /// The message fields of the entry's metadata, used if it is not a batch.
     only: Parsed,
-    /// The texts of that one.
+    /// The strings of that message.
     texts: Texts,
 }
 
 impl Entry {
-    /// Reads an entry's metadata in place. Neither verifies its checksum nor looks at its payload.
+    /// Parses an entry's metadata in place, without verifying the checksum or reading the payload.
     ///
     /// # Errors
-    /// When it is cut short, or its metadata are not those of an entry.
+    /// When the entry is truncated or its metadata is invalid.
     pub fn parse(stored: &Bytes) -> Result<Self, EntryError> {
         let layout = Layout::of(stored)?;
         let mut texts = Texts::default();
@@ -174,17 +173,18 @@ impl Entry {
         Ok(Self { stored: stored.clone(), layout, outline, only, texts })
     }
 
-    /// All that its producer says of it, decoded. What is needed of each entry has methods of its own, which cost nothing.
+    /// Decodes the complete metadata. Frequently used fields have their own accessors, which need no
+    /// decoding.
     ///
     /// # Errors
-    /// When there are too many, or one is broken that no such method gives.
+    /// When the metadata has too many fields, or a field without an accessor is invalid.
     pub fn metadata(&self) -> Result<MessageMetadata, EntryError> {
         let bytes = self.stored.slice(self.layout.metadata.clone());
         let broken = |error: &dyn std::error::Error| EntryError::Metadata(error.to_string());
         shape::MESSAGE_METADATA
             .check(&bytes, &mut { MAX_METADATA_FIELDS })
             .map_err(|error| broken(&error))?;
-        // The key is taken from the outline, which has repaired it if it is not UTF-8.
+        // Take the key from the in-place parse, which has repaired invalid UTF-8.
         let others = fields(&bytes).flatten().filter(|field| field.tag != tag::PARTITION_KEY);
         let others: Bytes = others.flat_map(|field| &bytes[field.range]).copied().collect();
         let metadata = MessageMetadata::decode(others).map_err(|error| broken(&error))?;
@@ -195,108 +195,110 @@ impl Entry {
         &self.stored[self.layout.metadata.clone()]
     }
 
-    /// Who published it.
+    /// Returns the producer name.
     pub fn producer_name(&self) -> &str {
         self.outline.producer_name.map_or("", |name| self.texts.get(self.metadata_bytes(), name))
     }
 
-    /// When it was published, in milliseconds since 1970.
+    /// Returns the publish time, in milliseconds since the Unix epoch.
     pub fn publish_time(&self) -> u64 {
         self.outline.publish_time.unwrap_or(0)
     }
 
-    /// Its number among those of its producer; of a batch, that of the first message.
+    /// Returns the sequence ID. For a batch, it is that of the first message.
     pub fn sequence_id(&self) -> u64 {
         self.only.sequence_id.unwrap_or(0)
     }
 
-    /// The number of its last message.
+    /// Returns the sequence ID of the last message.
     pub fn last_sequence_id(&self) -> u64 {
         self.sequence_id().max(self.outline.highest_sequence_id.unwrap_or(0))
     }
 
-    /// Its partition key, as the producer wrote it: in base 64 if [`Entry::key_is_base64`].
+    /// Returns the partition key as the producer wrote it: in base64 if [`Entry::key_is_base64`].
     pub fn key(&self) -> Option<&str> {
         self.only.key.map(|key| self.texts.get(self.metadata_bytes(), key))
     }
 
-    /// Whether its partition key is bytes, written in base 64.
+    /// Returns whether the partition key is base64-encoded bytes.
     pub fn key_is_base64(&self) -> bool {
         self.only.key_is_base64
     }
 
-    /// Its ordering key.
+    /// Returns the ordering key.
     pub fn ordering_key(&self) -> Option<&[u8]> {
         self.only.ordering_key.map(|key| key.of(self.metadata_bytes()))
     }
 
-    /// Its size as it is stored.
+    /// Returns the stored size in bytes.
     pub fn stored_bytes(&self) -> usize {
         self.stored.len()
     }
 
-    /// The checksum that its producer wrote; `None` if it wrote none.
+    /// Returns the checksum that the producer wrote, if any.
     pub fn checksum(&self) -> Option<u32> {
         self.layout.checksum
     }
 
-    /// The payload as it was sent: packed, or encrypted.
+    /// Returns the payload as it was sent, possibly compressed or encrypted.
     pub fn payload(&self) -> Bytes {
         self.stored.slice(self.layout.metadata.end..)
     }
 
-    /// How many messages its producer says that it has, if it says so; that makes it a batch.
+    /// Returns the message count in the metadata. Its presence makes the entry a batch.
     pub fn messages_in_batch(&self) -> Option<i32> {
         self.outline.messages_in_batch
     }
 
-    /// How many messages it holds, and how many permits it costs: at least 1.
+    /// Returns the number of messages, which is also the number of permits that the entry costs: at least 1.
     pub fn messages(&self) -> u32 {
         self.messages_in_batch().and_then(|messages| u32::try_from(messages).ok()).unwrap_or(1).max(1)
     }
 
-    /// Whether opening it finds one message at most.
+    /// Returns whether opening the entry yields at most one message.
     pub fn is_single(&self) -> bool {
         !self.is_batch() || (self.messages() == 1 && self.outline.compacted <= 1)
     }
 
-    /// Whether it is a batch, be it of one message. A marker or a part of a larger message is none.
+    /// Returns whether the entry is a batch, even of one message. Markers and chunks are not batches.
     pub fn is_batch(&self) -> bool {
         self.messages_in_batch().is_some() && !self.is_marker() && !self.is_chunk()
     }
 
-    /// Whether it was written by a broker for brokers, to mark a point of a transaction or replication.
+    /// Returns whether the entry is a broker's internal marker for transactions or replication.
     pub fn is_marker(&self) -> bool {
         self.outline.is_marker
     }
 
-    /// Whether it is one of several parts of a message, packed before it was cut.
+    /// Returns whether the entry is one of several chunks of a message, which was compressed before it was
+    /// split.
     pub fn is_chunk(&self) -> bool {
         self.outline.chunks > 1
     }
 
-    /// Whether it is the last part of a message, or all of it.
+    /// Returns whether the entry is the last chunk of a message, or is not chunked.
     pub fn is_last_chunk(&self) -> bool {
         !self.is_chunk() || self.outline.chunk.checked_add(1) == Some(self.outline.chunks)
     }
 
-    /// Whether its payload is compressed.
+    /// Returns whether the payload is compressed.
     pub fn is_packed(&self) -> bool {
         !matches!(self.compression(), Ok(CompressionType::None))
     }
 
-    /// Whether its payload cannot be read without its producer's key.
+    /// Returns whether the payload is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.outline.is_encrypted
     }
 
-    /// Unpacks it, to at most `limit` bytes, and finds its messages. Costs the unpacking, one walk over
-    /// what came out, and a row of some 100 bytes for each message.
+    /// Decompresses the payload to at most `limit` bytes and indexes its messages. This costs the
+    /// decompression, one pass over the result, and about 100 bytes per message.
     ///
-    /// The part of a chunked message and the content of a marker are given as they are.
+    /// The payload of a chunk or marker is returned unchanged.
     ///
     /// # Errors
-    /// When it is encrypted, corrupt, larger than `limit`, or not the batch that its metadata announce.
+    /// When the entry is encrypted, corrupt, larger than `limit`, or not the batch that its metadata
+    /// declares.
     pub fn open(self, limit: usize) -> Result<OpenEntry, EntryError> {
         let body = self.unpacked(limit)?;
         if !self.is_batch() {
@@ -308,24 +310,24 @@ impl Entry {
         Ok(open)
     }
 
-    /// Opens an entry that is not a batch with an empty payload: its metadata are neither compressed nor encrypted.
-    /// `None` for a batch, whose messages have their metadata in the payload.
+    /// Opens a non-batch entry with an empty payload, which is possible because its metadata is neither
+    /// compressed nor encrypted. Returns `None` for a batch, whose message metadata is in the payload.
     pub fn open_without_payload(self) -> Option<OpenEntry> {
         (!self.is_batch()).then(|| self.of_one(Bytes::new()))
     }
 
-    /// Opens it with its only message, whose payload this is.
+    /// Opens the entry as a single message with the payload `body`.
     fn of_one(mut self, body: Bytes) -> OpenEntry {
         (self.only.payload, self.only.record) = (0..body.len(), 0..body.len());
         OpenEntry { batch: false, entry: self, body, messages: Vec::new(), texts: Texts::default() }
     }
 
-    /// The whole message of which this is the first part, and `others` are the rest, in order; unpacked to at most `limit`
-    /// bytes for each part, and [`MAX_UNCOMPRESSED_SIZE`] in all. A part that comes once more, as its producer was not told
-    /// that it had come, is passed over.
+    /// Reassembles a chunked message from this first chunk and the `others`, in order. It is decompressed to
+    /// at most `limit` bytes per chunk and [`MAX_UNCOMPRESSED_SIZE`] in total. Duplicate chunks, which a
+    /// producer resends after a lost receipt, are skipped.
     ///
     /// # Errors
-    /// As [`open`](Self::open), and when a part is missing or of another message.
+    /// As for [`open`](Self::open), and when a chunk is missing or belongs to another message.
     pub fn open_with(self, others: &[Self], limit: usize) -> Result<OpenEntry, EntryError> {
         fn said(of: &Entry) -> (Option<&[u8]>, i32) {
             (of.outline.uuid.map(|uuid| uuid.of(of.metadata_bytes())), of.outline.chunks)
@@ -351,11 +353,11 @@ impl Entry {
         Ok(self.of_one(body))
     }
 
-    /// Its payload, unpacked to at most `limit` bytes. The part of a chunked message and the content of a marker are given
-    /// as they are.
+    /// Returns the payload, decompressed to at most `limit` bytes. The payload of a chunk or marker is
+    /// returned unchanged.
     ///
     /// # Errors
-    /// When it is encrypted, corrupt, or larger than `limit`.
+    /// When the entry is encrypted, corrupt, or larger than `limit`.
     pub fn unpacked(&self, limit: usize) -> Result<Bytes, EntryError> {
         if self.is_encrypted() {
             return Err(EntryError::Encrypted);
@@ -370,68 +372,68 @@ impl Entry {
     fn compression(&self) -> Result<CompressionType, EntryError> {
         match self.outline.compression {
             None => Ok(CompressionType::None),
-            // The getter would take what it does not know for none.
+            // The prost getter would map an unknown value to `None`.
             Some(number) => CompressionType::try_from(number)
                 .map_err(|_says_the_number_too| EntryError::Compression(number)),
         }
     }
 }
 
-/// An entry whose messages can be seen one by one.
+/// An entry whose messages can be accessed individually.
 #[derive(Clone, Debug)]
 pub struct OpenEntry {
     entry: Entry,
     batch: bool,
-    /// The payload, unpacked.
+    /// The decompressed payload.
     body: Bytes,
-    /// Those of a batch. What is noted of one alone is noted in the entry.
+    /// The messages of a batch. A single message is stored in `entry` instead.
     messages: Vec<Parsed>,
-    /// The texts of those.
+    /// The strings of the batch's messages.
     texts: Texts,
 }
 
 impl OpenEntry {
-    /// How many messages it holds. At least 1, but for a batch that a compaction has emptied.
+    /// Returns the number of messages: at least 1, except for a batch that compaction has emptied.
     pub fn len(&self) -> usize {
         self.parsed().len()
     }
 
-    /// Whether it holds no message.
+    /// Returns whether the entry has no messages.
     pub fn is_empty(&self) -> bool {
         self.parsed().is_empty()
     }
 
-    /// The bytes that it holds in memory: its payload unpacked, and what was noted of each message.
+    /// Returns the memory use in bytes: the decompressed payload and the index of its messages.
     pub fn unpacked_bytes(&self) -> usize {
         self.body.len() + size_of_val(self.parsed()) + self.texts().size()
     }
 
-    /// Whether it is a batch, so that single messages can be left out.
+    /// Returns whether the entry is a batch, from which messages can be removed.
     pub fn is_batch(&self) -> bool {
         self.batch
     }
 
-    /// The entry as it is stored.
+    /// Returns the stored entry.
     pub fn entry(&self) -> &Entry {
         &self.entry
     }
 
-    /// The message at `index`; `None` if there are fewer.
+    /// Returns the message at `index`, or `None` if it is out of range.
     pub fn message(&self, index: usize) -> Option<Message<'_>> {
         self.parsed().get(index).map(|parsed| Message::new(self, parsed))
     }
 
-    /// All messages, in order.
+    /// Returns all messages in order.
     pub fn messages(&self) -> impl ExactSizeIterator<Item = Message<'_>> + Clone {
         self.parsed().iter().map(|parsed| Message::new(self, parsed))
     }
 
-    /// What was noted of its messages.
+    /// Returns the parsed metadata of each message.
     fn parsed(&self) -> &[Parsed] {
         if self.batch { &self.messages } else { std::slice::from_ref(&self.entry.only) }
     }
 
-    /// Where the texts of its messages lie.
+    /// Returns the bytes that the spans of the messages refer to.
     fn text(&self) -> &[u8] {
         if self.batch { &self.body } else { self.entry.metadata_bytes() }
     }
@@ -447,7 +449,7 @@ impl OpenEntry {
     }
 
     fn find_messages(&mut self) -> Result<(), EntryError> {
-        /// A length, and metadata that hold at least the size of the payload.
+        /// Minimum size of a batched message: a length, and metadata with only the payload size.
         const SMALLEST: usize = 4 + 2;
         let announced = self.entry.messages_in_batch().unwrap_or(1);
         let compacted = self.entry.outline.compacted;
@@ -471,17 +473,17 @@ impl OpenEntry {
     }
 }
 
-/// Reads the message of a batch that begins at `at`.
+/// Parses the batched message that starts at offset `at`.
 fn batched(body: &[u8], at: usize, texts: &mut Texts) -> Result<Parsed, String> {
-    let cut = |what: &str| format!("the payload ends within its {what}");
+    let cut = |what: &str| format!("the payload is truncated in the message's {what}");
     let length = be_u32(body, at).ok_or_else(|| cut("length"))? as usize;
     let start = at + 4;
     if length > body.len() - start {
         return Err(cut("metadata"));
     }
     let mut parsed = parse(body, start..start + length, &BATCHED, texts, |_, _| Ok(()))?;
-    let size = parsed.payload_size.ok_or("its metadata lack the size of its payload")?;
-    let size = usize::try_from(size).map_err(|_negative| format!("its payload has a size of {size}"))?;
+    let size = parsed.payload_size.ok_or("its metadata has no payload size")?;
+    let size = usize::try_from(size).map_err(|_negative| format!("invalid payload size {size}"))?;
     let start = start + length;
     if size > body.len() - start {
         return Err(cut("payload"));
@@ -491,10 +493,10 @@ fn batched(body: &[u8], at: usize, texts: &mut Texts) -> Result<Parsed, String> 
     Ok(parsed)
 }
 
-/// Verifies the checksum of a stored entry; gives it back, or `None` if the producer wrote none.
+/// Verifies the checksum of a stored entry and returns it, or `None` if the producer wrote none.
 ///
 /// # Errors
-/// When it is another one than the entry says, or the entry is cut short.
+/// When the checksum does not match, or the entry is truncated.
 pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
     let layout = Layout::of(stored)?;
     let Some(announced) = layout.checksum else { return Ok(None) };
@@ -505,13 +507,15 @@ pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
     Ok(Some(actual))
 }
 
-/// The entry as it may be delivered to any client: with a checksum, without a broker's metadata. One
-/// that is so already is given back as it is; all others have their metadata and payload copied as they are.
+/// Returns the entry in the form that every client can read: with a checksum and without broker metadata. An
+/// entry already in that form is returned as it is. Otherwise, its metadata and payload are kept byte for
+/// byte.
 ///
-/// Not all clients look whether there is a checksum; one takes the first bytes of the metadata for it.
+/// Not all clients check whether a checksum is present. One would misread the first bytes of the metadata as
+/// the checksum.
 ///
 /// # Errors
-/// When the entry is cut short.
+/// When the entry is truncated.
 pub fn deliverable(stored: &Bytes) -> Result<Bytes, EntryError> {
     let layout = Layout::of(stored)?;
     match layout.checksum {
@@ -524,14 +528,14 @@ pub fn deliverable(stored: &Bytes) -> Result<Bytes, EntryError> {
     }
 }
 
-/// The magic and the checksum.
+/// Size of the magic number and the checksum.
 const CHECKSUM_LEN: usize = 6;
 
-/// Where the parts of a stored entry lie.
+/// The byte offsets of the parts of a stored entry.
 #[derive(Clone, Debug)]
 struct Layout {
     checksum: Option<u32>,
-    /// Where what the checksum covers begins.
+    /// The start of the bytes that the checksum covers.
     covered: usize,
     metadata: Range<usize>,
 }

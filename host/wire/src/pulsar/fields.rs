@@ -1,55 +1,55 @@
-//! The fields of a protobuf message, read in place.
+//! Zero-copy protobuf field reader.
 //!
-//! Used where prost's structs would be too much (a batch of a thousand messages, of which a filter
-//! reads one property) or too little (prost takes a missing required field for zero, and forgets fields
-//! that it does not know).
+//! It is used where prost's structs are too expensive (a batch of a thousand messages, from which a filter
+//! reads one property) or too lenient (prost decodes a missing required field as zero and drops unknown
+//! fields).
 
 use std::ops::Range;
 
 use bytes::BufMut;
 
-/// One field as it lies in its message.
+/// One field of a protobuf message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Field<'a> {
-    /// Its number.
+    /// The field number.
     pub(crate) tag: u32,
-    /// What it holds.
+    /// The field's value.
     pub(crate) value: Value<'a>,
-    /// Where it lies in the message, its key included.
+    /// The field's byte range in the message, including its key.
     pub(crate) range: Range<usize>,
 }
 
-/// What a field holds.
+/// The value of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value<'a> {
-    /// A number of variable length.
+    /// A variable-length integer.
     Varint(u64),
-    /// Four or eight bytes.
+    /// A fixed-size value of four or eight bytes.
     Fixed,
-    /// A string, bytes, a message or packed numbers; and where its bytes lie in the message.
+    /// A string, bytes, a message or packed numbers, with its byte range in the message.
     Bytes(&'a [u8], Range<usize>),
 }
 
-/// Why bytes are not the fields of a message.
+/// The reason why bytes are not valid protobuf fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {
-    /// The bytes end within a field.
-    #[error("the bytes end within a field, at byte {0}")]
+    /// A field is truncated.
+    #[error("truncated field at byte {0}")]
     Cut(usize),
-    /// A number is longer than ten bytes, or larger than 64 bits.
-    #[error("a number at byte {0} does not fit 64 bits")]
+    /// A varint is longer than ten bytes or exceeds 64 bits.
+    #[error("the varint at byte {0} exceeds 64 bits")]
     Varint(usize),
-    /// A field's key is not one.
-    #[error("the field at byte {0} has no valid number and type")]
+    /// A field key is invalid.
+    #[error("invalid field number or wire type at byte {0}")]
     Key(usize),
 }
 
-/// Iterates over the fields of `message`; ends after the first error.
+/// Iterates over the fields of `message`, stopping after the first error.
 pub(crate) fn fields(message: &[u8]) -> Fields<'_> {
     Fields { message, at: 0 }
 }
 
-/// See [`fields`].
+/// The iterator returned by [`fields`].
 pub(crate) struct Fields<'a> {
     message: &'a [u8],
     at: usize,
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
                 Value::Bytes(&self.message[range.clone()], range)
             }
             5 => self.take(4).map(|_| Value::Fixed)?,
-            // 3 and 4 are groups, which no Pulsar message ever had.
+            // Wire types 3 and 4 are groups, which Pulsar has never used.
             _ => return Err(FieldError::Key(start)),
         };
         Ok(Field { tag, value, range: start..self.at })
@@ -87,7 +87,7 @@ impl<'a> Fields<'a> {
 
     #[inline(always)]
     fn varint(&mut self) -> Result<u64, FieldError> {
-        // Nearly all keys and lengths.
+        // Nearly all keys and lengths are one byte.
         let Some(byte @ 0..0x80) = self.message.get(self.at) else { return self.long_varint() };
         self.at += 1;
         Ok(u64::from(*byte))
@@ -100,7 +100,7 @@ impl<'a> Fields<'a> {
         for shift in (0..64).step_by(7) {
             let byte = *self.message.get(self.at).ok_or(FieldError::Cut(start))?;
             self.at += 1;
-            // The tenth byte has room for one bit.
+            // Only one bit of the tenth byte fits in 64 bits.
             if shift == 63 && byte > 1 {
                 return Err(FieldError::Varint(start));
             }
@@ -129,19 +129,19 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Writes a field that holds a number.
+/// Writes a varint field.
 pub(crate) fn put_varint_field(tag: u32, value: u64, out: &mut impl BufMut) {
     put_varint(u64::from(tag) << 3, out);
     put_varint(value, out);
 }
 
-/// Writes the key and length of a field that holds `len` bytes, which are to follow.
+/// Writes the key and length of a length-delimited field. The caller writes its `len` bytes.
 pub(crate) fn put_bytes_key(tag: u32, len: usize, out: &mut impl BufMut) {
     put_varint(u64::from(tag) << 3 | 2, out);
     put_varint(len as u64, out);
 }
 
-/// How many bytes a number takes.
+/// Returns the encoded length of a varint.
 pub(crate) fn varint_len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_come_back() {
+    fn varints_round_trip() {
         for value in [0, 1, 127, 128, 300, 1 << 32, u64::MAX - 1, u64::MAX] {
             let mut bytes = Vec::new();
             put_varint_field(5, value, &mut bytes);
@@ -176,12 +176,12 @@ mod tests {
     }
 
     #[test]
-    fn minus_one_takes_ten_bytes() {
+    fn minus_one_encodes_to_ten_bytes() {
         assert_eq!(varint(u64::MAX).len(), 10);
     }
 
     #[test]
-    fn faults_are_told_apart() {
+    fn malformed_fields_have_specific_errors() {
         let one = |bytes: &[u8]| fields(bytes).next().unwrap().unwrap_err();
         assert_eq!(one(&[0x08]), FieldError::Cut(1));
         assert_eq!(one(&[0x0a, 5, 1, 2]), FieldError::Cut(2));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_after_an_error() {
+    fn iteration_stops_after_error() {
         assert_eq!(fields(&[0x0b, 0x08, 1]).count(), 1);
     }
 }

@@ -1,12 +1,12 @@
-//! Frames: how commands and entries lie in a stream of bytes.
+//! Pulsar framing: the layout of commands and entries in a byte stream.
 //!
 //! ```text
 //! u32 total | u32 command length | command                            a simple command
 //! u32 total | u32 command length | command | stored entry             SEND and MESSAGE
 //! ```
 //!
-//! All lengths are big-endian and count what follows them. What the entry looks like is not looked at
-//! here: `entry.rs` knows.
+//! All lengths are big-endian and count the bytes that follow them. The entry is opaque here; `entry.rs`
+//! parses it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -14,176 +14,177 @@ use super::command::{Command, name_of};
 use super::fields::{FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};
 
-/// A frame.
+/// A decoded frame.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame {
-    /// A command alone.
+    /// A command without a payload.
     Simple(Command),
-    /// SEND or MESSAGE, and the entry that it carries: the very bytes that are stored and delivered.
+    /// SEND or MESSAGE with its entry, exactly as it is stored and delivered.
     Payload(Command, Bytes),
-    /// A command of this number, which is not served. The frame is well formed.
+    /// A well-formed frame with an unsupported command type.
     Unknown(i32),
 }
 
-/// What a peer may make us hold.
+/// Limits on the frames that a peer may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The largest frame, without its first four bytes.
+    /// Maximum frame size, excluding the four-byte length prefix.
     pub frame: usize,
-    /// How many fields a command may have, those of the messages within it included. An
-    /// acknowledgement of n entries has about 3n; decoded, a field takes at most some 40 bytes beside
-    /// its text (packed numbers: eight times what they take in the frame).
+    /// Maximum number of fields in a command, including those of nested messages. An acknowledgement of n
+    /// entries has about 3n. A decoded field uses at most about 40 bytes plus its string; packed numbers use
+    /// eight times their encoded size.
     pub fields: usize,
 }
 
 impl Limits {
-    /// For a server: clients acknowledge by the thousand, not by the million.
+    /// The field limit for a server. Clients acknowledge thousands of entries at once, not millions.
     pub const MAX_REQUEST_FIELDS: usize = 256 * 1024;
-    /// For a client, whose server may list a very large namespace.
+    /// The field limit for a client, whose server may list a very large namespace.
     pub const MAX_RESPONSE_FIELDS: usize = 16 * 1024 * 1024;
 
-    /// For a server whose largest payload with metadata is `max_message_size` bytes.
+    /// Returns the limits for a server that accepts `max_message_size` bytes of payload with metadata.
     pub const fn server(max_message_size: usize) -> Self {
         Self { frame: max_message_size + FRAME_PADDING, fields: Self::MAX_REQUEST_FIELDS }
     }
 
-    /// For a client of a server whose largest payload with metadata is `max_message_size` bytes.
+    /// Returns the limits for a client whose server accepts `max_message_size` bytes of payload with
+    /// metadata.
     pub const fn client(max_message_size: usize) -> Self {
         Self { frame: max_message_size + FRAME_PADDING, fields: Self::MAX_RESPONSE_FIELDS }
     }
 }
 
 impl Default for Limits {
-    /// A server's, with Pulsar's default message size.
+    /// Returns a server's limits for Pulsar's default message size.
     fn default() -> Self {
         Self::server(DEFAULT_MAX_MESSAGE_SIZE)
     }
 }
 
-/// Why bytes are not a frame. The connection cannot go on: where the next frame begins is not known, or
-/// its peer does not mean what it says.
+/// The reason why bytes are not a valid frame. The connection must be closed, because the next frame boundary
+/// is unknown or the peer violates the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The peer speaks another protocol.
-    #[error("the peer speaks {0}, not the Pulsar binary protocol")]
+    /// The peer uses another protocol.
+    #[error("the peer uses {0}, not the Pulsar binary protocol")]
     NotPulsar(&'static str),
-    /// The frame cannot hold a command.
-    #[error("a frame announces {announced} bytes; the smallest has {MIN_FRAME}")]
+    /// The frame is too small to hold a command.
+    #[error("a frame declares {announced} bytes; the minimum is {MIN_FRAME}")]
     FrameTooSmall {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
     },
-    /// The frame is larger than is taken.
-    #[error("a frame announces {announced} bytes; at most {limit} are taken")]
+    /// The frame exceeds the size limit.
+    #[error("a frame declares {announced} bytes; the limit is {limit}")]
     FrameTooLarge {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
         /// See [`Limits::frame`].
         limit: usize,
     },
     /// The command is larger than its frame.
-    #[error("a command announces {announced} bytes; its frame has room for {room}")]
+    #[error("a command declares {announced} bytes, but its frame has only {room}")]
     CommandTooLarge {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
-        /// What the frame has left for it.
+        /// The bytes remaining in the frame.
         room: usize,
     },
-    /// A command other than SEND and MESSAGE is followed by something.
-    #[error("the command {command} carries no payload, and is followed by more (bytes: {bytes})")]
+    /// A command other than SEND or MESSAGE is followed by more bytes.
+    #[error("the command {command} has no payload, but is followed by trailing data (bytes: {bytes})")]
     TrailingBytes {
-        /// Which command.
+        /// The name of the command.
         command: &'static str,
-        /// How many bytes.
+        /// The number of trailing bytes.
         bytes: usize,
     },
-    /// A command says what it is, and lacks what it should hold.
+    /// A command has a type but no body.
     #[error("the command {command} has no body")]
     NoBody {
-        /// Which command.
+        /// The name of the command.
         command: &'static str,
     },
-    /// A field that must be there is not.
-    #[error("{message} lacks its required field {field}")]
+    /// A required field is missing.
+    #[error("{message} is missing its required field {field}")]
     MissingField {
-        /// Which message.
+        /// The name of the message type.
         message: &'static str,
-        /// Which field.
+        /// The name of the field.
         field: &'static str,
     },
-    /// A field that decides what a command does has a value that is not known.
+    /// An enum field that affects the command's behaviour has an unknown value.
     #[error("field {field} of {message} has the unknown value {value}")]
     UnknownValue {
-        /// Which message.
+        /// The name of the message type.
         message: &'static str,
-        /// Which field.
+        /// The name of the field.
         field: &'static str,
-        /// Its value.
+        /// The unknown value.
         value: u64,
     },
-    /// Decoding the command would take more memory than is given.
-    #[error("{message} has more fields than a command may have")]
+    /// The command has more fields than [`Limits::fields`] allows.
+    #[error("{message} exceeds the limit on the number of fields in a command")]
     TooManyFields {
-        /// The message that was one too many.
+        /// The message type in which the limit was exceeded.
         message: &'static str,
     },
-    /// Messages lie too deep in each other.
-    #[error("{message} lies too deep within other messages")]
+    /// Messages are nested too deeply.
+    #[error("{message} is nested too deeply")]
     TooDeep {
-        /// The innermost message.
+        /// The innermost message type.
         message: &'static str,
     },
-    /// The bytes are not the fields of a message.
-    #[error("{message} cannot be read: {source}")]
+    /// The bytes are not valid protobuf fields.
+    #[error("cannot decode {message}: {source}")]
     Fields {
-        /// Which message.
+        /// The name of the message type.
         message: &'static str,
-        /// Where and why.
+        /// The position and kind of the error.
         source: FieldError,
     },
-    /// A field has another type than its message says.
-    #[error("the command {command} cannot be read")]
+    /// A field does not have the type that its message defines.
+    #[error("cannot decode the command {command}")]
     Malformed {
-        /// Which command.
+        /// The name of the command.
         command: &'static str,
-        /// Which field, and why.
+        /// The error from prost, which names the field.
         source: prost::DecodeError,
     },
 }
 
-/// The smallest frame: a command's length, and a command that says what it is.
+/// Minimum frame size: the command length and a command with only its type.
 const MIN_FRAME: usize = LENGTH + 2;
 
-/// A length on the wire.
+/// Size of a length field.
 const LENGTH: usize = 4;
 
-/// Cuts a stream of bytes into frames.
+/// Splits a byte stream into frames.
 ///
-/// Announced lengths are checked as soon as they have arrived, and nothing is reserved for them: what a
-/// connection holds is what has come in, and what the reader adds to its buffer for the next read.
+/// Declared lengths are checked as soon as they arrive, and no memory is reserved for them. A connection
+/// holds only the bytes that it has received, plus what its reader reserves for the next read.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     limits: Limits,
 }
 
 impl Decoder {
-    /// A decoder with these limits.
+    /// Creates a decoder with these limits.
     pub fn new(limits: Limits) -> Self {
         Self { limits }
     }
 
-    /// Replaces the limits: a client does so when the server has told its own.
+    /// Replaces the limits, for example after a client has learned those of its server.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Takes the next frame off `buffer`. `Ok(None)`: it has not all arrived.
+    /// Removes the next frame from `buffer`. Returns `Ok(None)` if the frame is incomplete.
     ///
-    /// Payloads share `buffer`'s memory.
+    /// Payloads share the memory of `buffer`.
     ///
     /// # Errors
-    /// See [`DecodeError`]; `buffer` is of no use then.
+    /// See [`DecodeError`]. The contents of `buffer` are then unusable.
     pub fn decode(&self, buffer: &mut BytesMut) -> Result<Option<Frame>, DecodeError> {
         let Some(total) = length_at(buffer, 0) else { return Ok(None) };
         self.check_total(total, buffer)?;
@@ -219,7 +220,7 @@ impl Decoder {
         let Some(name) = name_of(number) else { return Ok(Frame::Unknown(number)) };
         let body = match body {
             Some(body) => body,
-            // The only commands that say all by their number.
+            // These are the only commands that need no body.
             None if name == "PING" || name == "PONG" => Bytes::new(),
             None => return Err(DecodeError::NoBody { command: name }),
         };
@@ -238,14 +239,14 @@ impl Default for Decoder {
     }
 }
 
-/// Finds the number of a command, and its body if it has one.
+/// Returns the type number of a command, and its body if it has one.
 fn base_command(command: &Bytes) -> Result<(i32, Option<Bytes>), DecodeError> {
     const MESSAGE: &str = "BaseCommand";
     let mut number = None;
     for field in fields(command) {
         let field = field.map_err(|source| DecodeError::Fields { message: MESSAGE, source })?;
         if let (1, Value::Varint(value)) = (field.tag, &field.value) {
-            // As protobuf does: an enumeration's number is the low half of what is on the wire.
+            // As in protobuf, an enum value is the low 32 bits of the varint.
             number = Some(*value as i32);
         }
     }
@@ -262,26 +263,26 @@ fn base_command(command: &Bytes) -> Result<(i32, Option<Bytes>), DecodeError> {
 
 fn length_at(buffer: &[u8], at: usize) -> Option<usize> {
     let bytes = buffer.get(at..at + LENGTH)?;
-    Some(u32::from_be_bytes(bytes.try_into().expect("LENGTH is the size of a u32")) as usize)
+    Some(u32::from_be_bytes(bytes.try_into().expect("a length field is the size of a u32")) as usize)
 }
 
-/// What the first bytes of a stream say, if they are another protocol's.
+/// Returns the name of the protocol if the stream starts like HTTP or TLS.
 fn other_protocol(start: &[u8]) -> Option<&'static str> {
     const HTTP: [&[u8]; 6] = [b"GET ", b"PUT ", b"POST", b"HEAD", b"DELE", b"OPTI"];
     if HTTP.iter().any(|method| start.starts_with(method)) {
         return Some("HTTP");
     }
-    // A handshake record of any version of TLS.
+    // A handshake record of any TLS version.
     start.starts_with(&[0x16, 0x03]).then_some("TLS")
 }
 
-/// Writes the frame of a command alone.
+/// Encodes the frame of a command without a payload.
 pub fn encode(command: &Command, out: &mut BytesMut) {
     encode_header(command, 0, out);
 }
 
-/// Writes the frame of a command alone, with texts in the field `tag` of its body, which has none yet: a long list
-/// goes out from where it lies, and is not copied name by name before.
+/// Encodes the frame of a command without a payload, appending `strings` as field `tag` of its body, which
+/// must be empty. This avoids copying a long list into the command first.
 pub fn encode_with_texts<'t>(
     command: &Command,
     tag: u32,
@@ -301,14 +302,14 @@ pub fn encode_with_texts<'t>(
     }
 }
 
-/// Writes the frame of SEND or MESSAGE with its entry, which is copied as it is.
+/// Encodes the frame of SEND or MESSAGE, copying its entry unchanged.
 pub fn encode_with_payload(command: &Command, entry: &[u8], out: &mut BytesMut) {
     encode_header(command, entry.len(), out);
     out.put_slice(entry);
 }
 
-/// Writes the frame of SEND or MESSAGE up to its entry, whose `entry_len` bytes the caller writes
-/// next: without a copy, if its socket takes several buffers at once.
+/// Encodes the frame of SEND or MESSAGE up to its entry. The caller writes the `entry_len` bytes of the entry
+/// next, which avoids a copy with vectored writes.
 pub fn encode_header(command: &Command, entry_len: usize, out: &mut BytesMut) {
     let command_len = command.encoded_len();
     out.reserve(2 * LENGTH + command_len + entry_len.min(MAX_INLINE));
@@ -317,7 +318,7 @@ pub fn encode_header(command: &Command, entry_len: usize, out: &mut BytesMut) {
     command.encode(out);
 }
 
-/// Up to this size an entry is likely to be copied behind its header.
+/// Entries up to this size are likely to be copied after their header.
 const MAX_INLINE: usize = 64 * 1024;
 
 #[cfg(test)]

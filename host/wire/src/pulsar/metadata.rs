@@ -1,8 +1,8 @@
-//! What producers say of entries and of the messages in them.
+//! Producer metadata of entries and of the messages in a batch.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use bytes::Bytes;
@@ -10,15 +10,15 @@ use prost::Message;
 
 use crate::pulsar::command::{CompressionType, KeyValue};
 
-/// What a producer says of an entry. Read, never written again: encoding it would lose the fields that it
-/// does not know; see [`OpenEntry::keep`](crate::pulsar::OpenEntry::keep).
+/// The producer's metadata of an entry. Decoded metadata is never re-encoded, because unknown fields would be
+/// lost; see [`OpenEntry::keep`](crate::pulsar::OpenEntry::keep).
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct MessageMetadata {
     #[prost(string, required, tag = "1")]
     pub producer_name: String,
     #[prost(uint64, required, tag = "2")]
     pub sequence_id: u64,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     #[prost(uint64, required, tag = "3")]
     pub publish_time: u64,
     #[prost(message, repeated, tag = "4")]
@@ -31,13 +31,13 @@ pub struct MessageMetadata {
     pub replicate_to: Vec<String>,
     #[prost(enumeration = "CompressionType", optional, tag = "8")]
     pub compression: Option<i32>,
-    /// Of the whole payload, in bytes.
+    /// The size of the whole payload in bytes.
     #[prost(uint32, optional, tag = "9")]
     pub uncompressed_size: Option<u32>,
-    /// Its presence makes the payload a batch, even when it is 1.
+    /// If present, the payload is a batch, even when the value is 1.
     #[prost(int32, optional, tag = "11", default = "1")]
     pub num_messages_in_batch: Option<i32>,
-    /// Milliseconds since 1970; 0 means none.
+    /// Milliseconds since the Unix epoch; 0 means unset.
     #[prost(uint64, optional, tag = "12")]
     pub event_time: Option<u64>,
     #[prost(message, repeated, tag = "13")]
@@ -74,7 +74,7 @@ pub struct MessageMetadata {
     pub chunk_id: Option<i32>,
     #[prost(bool, optional, tag = "30")]
     pub null_partition_key: Option<bool>,
-    /// Which messages of the batch a compaction has left in the payload.
+    /// The indexes of the messages that compaction has left in the payload.
     #[prost(int32, repeated, packed = "false", tag = "31")]
     pub compacted_batch_indexes: Vec<i32>,
     #[prost(bytes = "bytes", optional, tag = "32")]
@@ -85,14 +85,14 @@ pub struct MessageMetadata {
     pub entry_hash_max: Option<u32>,
 }
 
-/// What a producer says of one message of a batch.
+/// The producer's metadata of one message in a batch.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct SingleMessageMetadata {
     #[prost(message, repeated, tag = "1")]
     pub properties: Vec<KeyValue>,
     #[prost(string, optional, tag = "2")]
     pub partition_key: Option<String>,
-    /// In bytes; the payload follows.
+    /// The size in bytes of the payload that follows.
     #[prost(int32, required, tag = "3")]
     pub payload_size: i32,
     #[prost(bool, optional, tag = "4")]
@@ -111,7 +111,7 @@ pub struct SingleMessageMetadata {
     pub null_partition_key: Option<bool>,
 }
 
-/// What a broker with interceptors adds in front of an entry.
+/// The metadata that a broker with interceptors prepends to an entry.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct BrokerEntryMetadata {
     #[prost(uint64, optional, tag = "1")]
@@ -120,7 +120,7 @@ pub struct BrokerEntryMetadata {
     pub index: Option<u64>,
 }
 
-/// A key that an entry is encrypted with, itself encrypted.
+/// An entry's data key, itself encrypted.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct EncryptionKeys {
     #[prost(string, required, tag = "1")]

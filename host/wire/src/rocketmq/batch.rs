@@ -1,10 +1,10 @@
-//! The records of a batch of messages, as one request carries them.
+//! The records of a batch send request.
 //!
 //! ```text
 //! u32 total | u32 magic = 0 | u32 crc = 0 | i32 flag | i32 length, body | i16 length, properties
 //! ```
 //!
-//! What all have in common (topic, queue, producer, time) is in the request's header.
+//! The fields that all records share (topic, queue, producer and time) are in the request header.
 
 use bytes::{BufMut, BytesMut};
 
@@ -14,18 +14,18 @@ use super::properties::MAX_PROPERTIES;
 /// One message of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// The user's own bits.
+    /// Application-defined flags.
     pub flag: i32,
-    /// The body.
+    /// The message body.
     pub body: &'a [u8],
     /// See [`properties`](super::properties).
     pub properties: &'a str,
 }
 
-/// What a record takes beside its body and properties.
+/// Size of a record excluding its body and properties.
 const OVERHEAD: usize = 22;
 
-/// The records of a batch, up to the first that is none.
+/// Iterates over the records of a batch, stopping after the first error.
 pub fn records(mut batch: &[u8]) -> impl Iterator<Item = Result<Record<'_>, MessageError>> {
     std::iter::from_fn(move || {
         if batch.is_empty() {
@@ -40,10 +40,11 @@ pub fn records(mut batch: &[u8]) -> impl Iterator<Item = Result<Record<'_>, Mess
 }
 
 impl<'a> Record<'a> {
-    /// Takes the first record off `bytes`. Magic and checksum are not looked at: nobody sets them.
+    /// Removes the first record from `bytes`. The magic number and checksum are ignored, because no client
+    /// sets them.
     ///
     /// # Errors
-    /// See [`MessageError`]; `bytes` are as they were.
+    /// See [`MessageError`]. `bytes` is then unchanged.
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, MessageError> {
         let total = Reader(bytes).u32("size")? as usize;
         let of = bytes.get(..total).ok_or(MessageError::Cut("size"))?;
@@ -62,10 +63,10 @@ impl<'a> Record<'a> {
         Ok(Self { flag, body, properties })
     }
 
-    /// Writes it.
+    /// Encodes the record.
     ///
     /// # Errors
-    /// When properties or body are too long; nothing is written then.
+    /// When the properties or the body are too long. Nothing is written in that case.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), MessageError> {
         let parts =
             [("properties", self.properties.len(), MAX_PROPERTIES), ("body", self.body.len(), MAX_BODY)];
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let bytes = batch();
         let read: Result<Vec<_>, _> = records(&bytes).collect();
         let bodies: Vec<_> = read.unwrap().iter().map(|record| (record.flag, record.body)).collect();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_batch_ends_with_an_error() {
+    fn truncated_batch_ends_with_error() {
         let bytes = batch();
         let read: Vec<_> = records(&bytes[..bytes.len() - 1]).collect();
         assert_eq!(read.len(), 3);
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn fuzz_any_batch_is_read_or_refused() {
+    fn fuzz_batch_decoding_does_not_panic() {
         fuzz(&[batch()], |bytes, _| {
             let mut again = BytesMut::new();
             for record in records(bytes).map_while(Result::ok) {

@@ -1,7 +1,8 @@
-//! Bodies in JSON. Members that are not listed are passed over; what clients may leave out has a default.
+//! JSON request and response bodies. Unknown members are ignored, and members that clients may omit have
+//! defaults.
 //!
-//! Source: RocketMQ's classes of the same names, as 4.2.0 writes them; what later versions add or rename is
-//! said where it is.
+//! Source: RocketMQ's classes of the same names, as serialised by 4.2.0. Additions and renames in later
+//! versions are noted on the affected fields.
 
 mod heartbeat;
 mod route;
@@ -14,27 +15,27 @@ pub use heartbeat::{
 };
 pub use route::{BrokerData, ClusterInfo, Keys, QueueData, RouteData};
 
-/// The members of a group of consumers (38).
+/// The members of a consumer group (request 38).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerList {
-    /// Their client ids, in any order: clients sort them.
+    /// The client IDs, in any order. Clients sort them.
     pub consumer_id_list: Vec<String>,
 }
 
-/// What a broker knows of a group that has members (203); of its members, nothing is read.
+/// A broker's description of an online group (request 203). The member list is not decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerConnection {
-    /// Whether they share the messages.
+    /// Whether the group uses clustering or broadcasting.
     pub message_model: MessageModel,
 }
 
-/// All topics (206).
+/// The list of all topics (request 206).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicList {
-    /// Their names.
+    /// The topic names.
     pub topic_list: Vec<String>,
 }
 
@@ -42,44 +43,44 @@ pub struct TopicList {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MessageQueue {
-    /// The topic.
+    /// The topic name.
     pub topic: String,
-    /// The broker, by its name.
+    /// The broker name.
     pub broker_name: String,
-    /// The queue.
+    /// The queue ID.
     pub queue_id: i32,
 }
 
-/// Queues that one consumer wants for itself alone (41), or gives back (42).
+/// A consumer's request to lock (41) or unlock (42) queues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LockRequest {
-    /// The consumer's group.
+    /// The consumer group.
     pub consumer_group: String,
-    /// The consumer.
+    /// The consumer's client ID.
     pub client_id: String,
-    /// The queues.
+    /// The queues to lock or unlock.
     #[serde(default)]
     pub mq_set: Vec<MessageQueue>,
 }
 
-/// The queues that the consumer has for itself now (41).
+/// The response to a lock request (41).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockResponse {
-    /// The queues.
+    /// The queues that the consumer now holds.
     #[serde(rename = "lockOKMQSet")]
     pub locked: Vec<MessageQueue>,
 }
 
-/// Whether an expression can be used (46).
+/// A request to validate an expression (46).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CheckClient {
-    /// The client.
+    /// The client ID.
     pub client_id: String,
-    /// Its group.
+    /// The consumer group.
     pub group: String,
-    /// The subscription with the expression.
+    /// The subscription that contains the expression.
     pub subscription_data: SubscriptionData,
 }
 
@@ -91,7 +92,7 @@ mod tests {
     use crate::rocketmq::json::{from_body, to_body};
 
     #[test]
-    fn names_are_those_of_rocketmq() {
+    fn json_names_match_rocketmq() {
         let queue = MessageQueue { topic: "T".into(), broker_name: "b".into(), queue_id: 0 };
         let text =
             r#"{"clientId":"c","consumerGroup":"g","mqSet":[{"brokerName":"b","queueId":0,"topic":"T"}]}"#;
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn error_names_the_missing_member() {
         let error = from_body::<LockRequest>(br#"{"clientId":"c"}"#).unwrap_err();
         assert_eq!(error.to_string(), "missing field `consumerGroup`");
     }

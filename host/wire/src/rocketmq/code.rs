@@ -1,9 +1,9 @@
-//! The numbers of requests and responses.
+//! Request and response codes.
 //!
-//! Source: RocketMQ `RequestCode` and `ResponseCode` of 4.2.0, and of 5.x where that is said.
+//! Source: RocketMQ `RequestCode` and `ResponseCode` of 4.2.0, and of 5.x where noted.
 
-/// An enumeration whose members have numbers on the wire.
-macro_rules! numbers {
+/// Defines an enum whose variants have numeric codes on the wire.
+macro_rules! codes {
     ($(#[$doc:meta])* $name:ident { $($(#[$member:meta])* $variant:ident = $number:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -11,7 +11,7 @@ macro_rules! numbers {
         pub enum $name { $($(#[$member])* $variant,)* }
 
         impl $name {
-            /// The one with this number; `None` if there is none here.
+            /// Returns the variant with this code, or `None` if it is unknown.
             pub const fn of(number: i32) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$variant),)*
@@ -19,7 +19,7 @@ macro_rules! numbers {
                 }
             }
 
-            /// Its number on the wire.
+            /// Returns the code on the wire.
             pub const fn number(self) -> i32 {
                 match self {
                     $(Self::$variant => $number,)*
@@ -29,159 +29,159 @@ macro_rules! numbers {
     };
 }
 
-numbers! {
-    /// What is asked. Requests that nobody here sends or serves are not listed: their frames decode all the
-    /// same, as a header holds a number.
+codes! {
+    /// The type of a request. Requests that weir neither sends nor serves are not listed. Their frames still
+    /// decode, because a header stores the code as a number.
     RequestCode {
-        /// A message; its header has long names.
+        /// Sends a message, with long header field names.
         SendMessage = 10,
-        /// Messages from an offset on.
+        /// Pulls messages from an offset.
         PullMessage = 11,
-        /// The messages that have a key.
+        /// Queries messages by key.
         QueryMessage = 12,
-        /// The offset that a group has reached.
+        /// Queries a group's committed offset.
         QueryConsumerOffset = 14,
-        /// A group has reached this offset.
+        /// Commits a group's offset.
         UpdateConsumerOffset = 15,
-        /// A topic with so many queues.
+        /// Creates a topic or updates its number of queues.
         UpdateAndCreateTopic = 17,
-        /// The configuration of all topics.
+        /// Queries the configuration of all topics.
         GetAllTopicConfig = 21,
-        /// What a broker is, and is at.
+        /// Queries a broker's version and runtime statistics.
         GetBrokerRuntimeInfo = 28,
-        /// The offset at a time.
+        /// Queries the offset at a time.
         SearchOffsetByTimestamp = 29,
-        /// The offset that the next message of a queue will have.
+        /// Queries the offset that the next message of a queue will get.
         GetMaxOffset = 30,
-        /// The offset of a queue's first message.
+        /// Queries the offset of a queue's first message.
         GetMinOffset = 31,
-        /// The time of a queue's first message.
+        /// Queries the store time of a queue's first message.
         GetEarliestMsgStoreTime = 32,
-        /// A message, by where it lies in the store.
+        /// Queries a message by its physical offset.
         ViewMessageById = 33,
-        /// A client is there, with these groups.
+        /// Reports a client and its groups.
         HeartBeat = 34,
-        /// A client's group ends.
+        /// Removes a client from a group.
         UnregisterClient = 35,
-        /// A consumer could not use a message: again later.
+        /// Returns a message that a consumer failed to process, for a delayed redelivery.
         ConsumerSendMsgBack = 36,
-        /// A transaction ends.
+        /// Commits or rolls back a transaction.
         EndTransaction = 37,
-        /// The members of a group.
+        /// Queries the members of a group.
         GetConsumerListByGroup = 38,
-        /// From a server: a group has other members.
+        /// Notifies a client that the members of its group have changed.
         NotifyConsumerIdsChanged = 40,
-        /// Queues for one consumer alone.
+        /// Locks queues for one consumer.
         LockBatchMq = 41,
-        /// The same given back.
+        /// Unlocks queues.
         UnlockBatchMq = 42,
-        /// Whether an expression can be used.
+        /// Validates an expression.
         CheckClientConfig = 46,
         /// Deletes a key-value setting of a name server.
         DeleteKvConfig = 102,
-        /// From a broker: its topics and filter servers.
+        /// Registers a broker with its topics and filter servers.
         RegisterBroker = 103,
-        /// From a broker that ends.
+        /// Unregisters a broker that is shutting down.
         UnregisterBroker = 104,
-        /// Which brokers have a topic's queues.
+        /// Queries the brokers that host a topic's queues.
         GetRouteInfoByTopic = 105,
-        /// All brokers.
+        /// Queries all brokers.
         GetBrokerClusterInfo = 106,
-        /// The configuration of all consumer groups.
+        /// Queries the configuration of all consumer groups.
         GetAllSubscriptionGroupConfig = 201,
-        /// The ends of a topic's queues.
+        /// Queries the minimum and maximum offsets of a topic's queues.
         GetTopicStatsInfo = 202,
-        /// The members of a group with their connections, and how they share messages.
+        /// Queries a group's connections and message model.
         GetConsumerConnectionList = 203,
-        /// The connections of a producer group.
+        /// Queries the connections of a producer group.
         GetProducerConnectionList = 204,
-        /// All topics.
+        /// Queries all topics.
         GetAllTopicListFromNameServer = 206,
         /// Deletes a consumer group.
         DeleteSubscriptionGroup = 207,
-        /// How far a group has come, queue by queue.
+        /// Queries a group's progress in each queue.
         GetConsumeStats = 208,
-        /// A topic goes, at its broker.
+        /// Deletes a topic in a broker.
         DeleteTopicInBroker = 215,
-        /// The same, at the name server.
+        /// Deletes a topic in a name server.
         DeleteTopicInNameServer = 216,
-        /// From a server: the offsets from which a consumer is to go on.
+        /// Tells a client the offsets from which its consumer must continue.
         ResetConsumerClientOffset = 220,
-        /// A group is to go on from a time.
+        /// Resets a group's offsets to a time.
         InvokeBrokerToResetOffset = 222,
-        /// The topics of a cluster.
+        /// Queries the topics of a cluster.
         GetTopicsByCluster = 224,
-        /// The groups of a topic.
+        /// Queries the groups that consume a topic.
         QueryTopicConsumeByWho = 300,
-        /// From a filter server to its broker.
+        /// Registers a filter server with its broker.
         RegisterFilterServer = 301,
-        /// From a consumer to a filter server: its filter.
+        /// Registers a consumer's filter with a filter server.
         RegisterMessageFilterClass = 302,
-        /// The system topics that a name server knows.
+        /// Queries the system topics of a name server.
         GetSystemTopicListFromNameServer = 304,
-        /// The system topics of a broker.
+        /// Queries the system topics of a broker.
         GetSystemTopicListFromBroker = 305,
-        /// From a server: what a consumer is at, its subscriptions included.
+        /// Queries a consumer's state, including its subscriptions. Sent by a server to a client.
         GetConsumerRunningInfo = 307,
-        /// A message; its header has names of one letter.
+        /// Sends a message, with one-letter header field names.
         SendMessageV2 = 310,
-        /// One traffic statistic over the last minute, hour and day.
+        /// Queries one traffic statistic over the last minute, hour and day.
         ViewBrokerStatsData = 315,
-        /// Several messages; its header is that of `SendMessageV2`.
+        /// Sends a batch of messages, with the header of `SendMessageV2`.
         SendBatchMessage = 320,
-        /// The connections of all producer groups.
+        /// Queries the connections of all producer groups.
         GetAllProducerInfo = 328,
-        /// The topics in which a group has offsets.
+        /// Queries the topics in which a group has offsets.
         QueryTopicsByConsumer = 343,
-        /// A group's subscription to one topic.
+        /// Queries a group's subscription to one topic.
         QuerySubscriptionByConsumer = 345,
-        /// How many queues a topic has, and the like.
+        /// Queries the configuration of a topic, including its number of queues.
         GetTopicConfig = 351,
-        /// The configuration of one consumer group.
+        /// Queries the configuration of one consumer group.
         GetSubscriptionGroupConfig = 352,
-        /// `PullMessage` of the lite pull consumer of 5.x.
+        /// The `PullMessage` request of the 5.x lite pull consumer.
         LitePullMessage = 361,
     }
 }
 
-numbers! {
-    /// How a request ended.
+codes! {
+    /// The result of a request.
     ResponseCode {
-        /// It was done.
+        /// The request succeeded.
         Success = 0,
-        /// It failed; the remark says how.
+        /// The request failed; the remark has the reason.
         SystemError = 1,
-        /// Too much is asked at the moment.
+        /// The server is temporarily overloaded.
         SystemBusy = 2,
-        /// Such requests are not served.
+        /// The request type is not supported.
         RequestCodeNotSupported = 3,
-        /// The message is not one that is taken.
+        /// The message is invalid.
         MessageIllegal = 13,
-        /// The store takes nothing at the moment.
+        /// The store is temporarily unavailable.
         ServiceNotAvailable = 14,
-        /// It may not be done here.
+        /// The request is not permitted.
         NoPermission = 16,
-        /// There is no such topic.
+        /// The topic does not exist.
         TopicNotExist = 17,
-        /// There are no messages from that offset on, yet.
+        /// There are no messages at or after the offset yet.
         PullNotFound = 19,
-        /// None of the messages that were looked at is wanted: go on at the next offset.
+        /// None of the scanned messages matched; continue at the next offset.
         PullRetryImmediately = 20,
-        /// The offset is outside of the queue.
+        /// The offset is outside the queue's range.
         PullOffsetMoved = 21,
-        /// What was asked for is not there.
+        /// The requested item does not exist.
         QueryNotFound = 22,
-        /// The expression cannot be used.
+        /// The expression is invalid.
         SubscriptionParseFailed = 23,
         /// The group has no such subscription.
         SubscriptionNotExist = 24,
-        /// The group's subscription is older than the one of the request.
+        /// The group's subscription is older than the request's.
         SubscriptionNotLatest = 25,
-        /// There is no such group.
+        /// The group does not exist.
         SubscriptionGroupNotExist = 26,
-        /// The group's expression could not be used.
+        /// The group's expression is invalid.
         FilterDataNotExist = 27,
-        /// The group's expression is older than the one of the request.
+        /// The group's expression is older than the request's.
         FilterDataNotLatest = 28,
         /// The group has no members.
         ConsumerNotOnline = 206,

@@ -1,6 +1,6 @@
-//! Packed bodies, with bounds on what a peer can make us unpack.
+//! Message body compression, with limits on the decompressed size.
 //!
-//! Source: RocketMQ `MessageSysFlag`, and `CompressionType` of 5.x. Until then everything is zlib.
+//! Source: RocketMQ `MessageSysFlag`, and `CompressionType` of 5.x. Earlier versions use only zlib.
 
 use std::io::{self, Read, Write};
 
@@ -12,34 +12,34 @@ use lz4_flex::frame::FrameDecoder;
 
 use super::message::{MAX_BODY, sys_flag};
 
-/// The level that producers pack with unless they are told otherwise.
+/// The default zlib level of producers.
 const ZLIB_LEVEL: u32 = 5;
 
-/// Why a body cannot be unpacked.
+/// The reason why a body cannot be decompressed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompressionError {
-    /// It would be larger than is taken.
-    #[error("the body has more than {limit} bytes when unpacked")]
+    /// The decompressed body exceeds the limit.
+    #[error("the decompressed body exceeds {limit} bytes")]
     TooLarge {
-        /// What the caller allows.
+        /// The caller's limit.
         limit: usize,
     },
-    /// It is not what its message says.
-    #[error("the body is not {codec}")]
+    /// The body is not valid for its declared codec.
+    #[error("the body is not valid {codec} data")]
     Corrupt {
-        /// What its message says.
+        /// The codec in the message's flags.
         codec: &'static str,
-        /// What the codec found.
+        /// The codec's error.
         source: io::Error,
     },
-    /// It is packed in a way that is not read here.
-    #[error("the body is packed by codec {0}; zlib (0, 3), LZ4 (1) and zstd (2) are read")]
+    /// The codec is not supported.
+    #[error("the body uses unknown compression codec {0}; expected zlib (0, 3), LZ4 (1) or zstd (2)")]
     Unknown(i32),
 }
 
-/// Unpacks the body of a message with these flags, to at most `limit` bytes. One that is not packed is given
-/// back as it is.
+/// Decompresses the body of a message with these flags, to at most `limit` bytes. An uncompressed body is
+/// returned unchanged.
 ///
 /// # Errors
 /// See [`CompressionError`].
@@ -49,7 +49,7 @@ pub fn decompress(flags: i32, body: &Bytes, limit: usize) -> Result<Bytes, Compr
     }
     let (decoder, codec) = decoder(flags, body)?;
     let mut unpacked = Vec::new();
-    // One byte more than is taken shows that there is more.
+    // Read one byte more than the limit, to detect excess data.
     let read = decoder.take(limit as u64 + 1).read_to_end(&mut unpacked);
     read.map_err(|source| CompressionError::Corrupt { codec, source })?;
     if unpacked.len() > limit {
@@ -58,7 +58,7 @@ pub fn decompress(flags: i32, body: &Bytes, limit: usize) -> Result<Bytes, Compr
     Ok(unpacked.into())
 }
 
-/// Checks that a compressed body can be decompressed, as far as its first `limit` bytes. Keeps none of them.
+/// Checks that the first `limit` bytes of a compressed body can be decompressed, without retaining them.
 ///
 /// # Errors
 /// When the codec is unknown or the body is corrupt.
@@ -68,8 +68,9 @@ pub fn verify(flags: i32, body: &[u8], limit: usize) -> Result<(), CompressionEr
     copied.map(drop).map_err(|source| CompressionError::Corrupt { codec, source })
 }
 
-/// Converts a compressed body for a client that knows only zlib. Returns the new body and whether it is compressed: that
-/// is done only if it would exceed [`MAX_BODY`] otherwise. A result that still does is cut off just beyond that size.
+/// Converts a compressed body for a client that supports only zlib. Returns the new body and whether it is
+/// compressed, which it is only if it would otherwise exceed [`MAX_BODY`]. A result that still exceeds it is
+/// truncated just above that size.
 pub(super) fn to_plain_or_zlib(
     flags: i32,
     body: &[u8],
@@ -93,7 +94,7 @@ pub(super) fn to_plain_or_zlib(
     Ok((body, is_compressed))
 }
 
-/// A reader of the decompressed body, and the name of its codec.
+/// Returns a reader for the decompressed body, and the name of its codec.
 fn decoder(flags: i32, body: &[u8]) -> Result<(Box<dyn Read + '_>, &'static str), CompressionError> {
     match (flags & sys_flag::COMPRESSION_TYPE) >> 8 {
         0 | 3 => Ok((Box::new(ZlibDecoder::new(body)), "zlib")),
@@ -106,11 +107,11 @@ fn decoder(flags: i32, body: &[u8]) -> Result<(Box<dyn Read + '_>, &'static str)
     }
 }
 
-/// Packs a body with zlib, which every client reads.
+/// Compresses a body with zlib, which every client supports.
 pub fn compress(body: &[u8]) -> Bytes {
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(ZLIB_LEVEL));
     let packed = encoder.write_all(body).and_then(|()| encoder.finish());
-    packed.expect("memory takes all that is written").into()
+    packed.expect("writing to a Vec cannot fail").into()
 }
 
 #[cfg(test)]
@@ -120,16 +121,16 @@ mod tests {
     const PACKED: i32 = sys_flag::COMPRESSED;
 
     #[test]
-    fn what_was_packed_comes_back() {
+    fn compression_round_trips() {
         let body = Bytes::from("a weir ".repeat(1000));
         let packed = compress(&body);
-        assert_eq!(packed[0], 0x78, "a zlib stream, and no bare one");
+        assert_eq!(packed[0], 0x78, "expected a zlib header, not raw deflate");
         for flags in [PACKED, PACKED | 0x300] {
             assert_eq!(decompress(flags, &packed, 7000).unwrap(), body);
         }
         let packed = Bytes::from(zstd::bulk::compress(&body, 3).unwrap());
         assert_eq!(decompress(PACKED | 0x200, &packed, 7000).unwrap(), body);
-        assert_eq!(decompress(0, &packed, 1).unwrap(), packed, "not packed, not looked at");
+        assert_eq!(decompress(0, &packed, 1).unwrap(), packed, "an uncompressed body is returned unchanged");
         assert_eq!(decompress(PACKED | 0x100, &lz4(&body), 7000).unwrap(), body);
     }
 
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_kept() {
+    fn oversized_corrupt_and_unknown_bodies_are_rejected() {
         let packed = compress(&[0; 100_000]);
         let error = decompress(PACKED, &packed, 99_999).unwrap_err();
         assert!(matches!(error, CompressionError::TooLarge { limit: 99_999 }), "{error:?}");
@@ -165,12 +166,12 @@ mod tests {
         let error = decompress(PACKED | 0x400, &packed, 100).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the body is packed by codec 4; zlib (0, 3), LZ4 (1) and zstd (2) are read"
+            "the body uses unknown compression codec 4; expected zlib (0, 3), LZ4 (1) or zstd (2)"
         );
     }
 
     #[test]
-    fn fuzz_any_body_stays_within_its_limit() {
+    fn fuzz_decompressed_size_stays_within_limit() {
         let body = b"a weir ".repeat(100);
         let seeds = [compress(&body).to_vec(), lz4(&body).to_vec(), zstd::bulk::compress(&body, 3).unwrap()];
         weir_fuzz::fuzz(&seeds, |bytes, _| {

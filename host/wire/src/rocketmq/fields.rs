@@ -1,76 +1,76 @@
-//! The named texts of a header (`extFields`), and reading typed values from them.
+//! Header fields (`extFields`): named strings with typed access.
 
 use std::fmt;
 use std::fmt::Write as _;
 use std::str::FromStr;
 
-/// The named texts of a header, in the order of the wire. Of two with one name the last one counts, as in a
-/// map that is filled.
+/// The fields of a header, in wire order. If a name occurs twice, the last value applies, as in a map.
 ///
-/// They lie one behind the other: a header comes with each request, and would cost two allocations a field.
+/// All fields share one buffer, because every request has a header and separate strings would cost two
+/// allocations per field.
 #[derive(Clone, Default)]
 pub struct Fields {
-    /// Names and texts. What was replaced is still there.
+    /// The concatenated names and values, including those that have been replaced.
     text: String,
-    /// Where each field begins, its name ends, and its text ends.
+    /// For each field, the offsets of its start, the end of its name and the end of its value.
     places: Vec<[usize; 3]>,
 }
 
-/// What most headers need, in bytes and fields.
+/// Initial capacity in bytes and in fields, which is enough for most headers.
 const ROOM: (usize, usize) = (512, 16);
 
-/// Why a header does not hold what its request needs.
+/// The reason why a header field cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FieldError {
-    /// A field that must be there is not.
-    #[error("the header lacks {name}, expected {expected}")]
+    /// A required field is missing.
+    #[error("header field {name} is missing, expected {expected}")]
     Missing {
-        /// Its name.
+        /// The field name.
         name: &'static str,
-        /// What it should hold.
+        /// A description of the expected value.
         expected: &'static str,
     },
-    /// A field holds something else.
-    #[error("{name} of the header is {found:?}, expected {expected}")]
+    /// A field has an invalid value.
+    #[error("header field {name} is {found:?}, expected {expected}")]
     Malformed {
-        /// Its name.
+        /// The field name.
         name: &'static str,
-        /// Its text, cut to 100 characters.
+        /// The value, truncated to 100 characters.
         found: String,
-        /// What it should hold.
+        /// A description of the expected value.
         expected: &'static str,
     },
 }
 
 impl Fields {
-    /// None.
+    /// Creates an empty set of fields.
     pub const fn new() -> Self {
         Self { text: String::new(), places: Vec::new() }
     }
 
-    /// How many.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.places.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no fields.
     pub fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
 
-    /// The text of a field.
+    /// Returns the value of a field.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter().rev().find(|(own, _)| *own == name).map(|(_, text)| text)
     }
 
-    /// Adds a field behind the others.
+    /// Appends a field.
     pub fn push(&mut self, name: &str, text: &str) {
         let place = self.put(name, |to| to.push_str(text));
         self.places.push(place);
     }
 
-    /// Adds a field with a value behind the others, unless that is `None`.
+    /// Appends a field with a typed value, unless the value is `None`.
     pub fn push_value(&mut self, name: &str, value: &impl FieldValue) {
         let mut is_there = false;
         let place = self.put(name, |to| is_there = value.write(to));
@@ -79,7 +79,7 @@ impl Fields {
         }
     }
 
-    /// Writes a field in the place of the one that has its name, or behind the others.
+    /// Replaces the field with this name, or appends it.
     pub fn set(&mut self, name: &str, value: i64) {
         let known = self.iter().rposition(|(own, _)| own == name);
         let place = self.put(name, |to| {
@@ -91,13 +91,13 @@ impl Fields {
         }
     }
 
-    /// Takes out the fields of a name.
+    /// Removes all fields with this name.
     pub fn remove(&mut self, name: &str) {
         let Self { text, places } = self;
         places.retain(|[start, middle, _]| text[*start..*middle] != *name);
     }
 
-    /// Writes these fields in the place of those that have their names.
+    /// Appends `others`, removing existing fields with the same names.
     pub fn set_all(&mut self, others: &Self) {
         let mut all = Self::new();
         self.iter()
@@ -107,7 +107,7 @@ impl Fields {
         *self = all;
     }
 
-    /// All fields, in order.
+    /// Returns all fields in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + DoubleEndedIterator {
         self.places
             .iter()
@@ -126,10 +126,10 @@ impl Fields {
         [start, middle, self.text.len()]
     }
 
-    /// The value of a field.
+    /// Parses the value of a field.
     ///
     /// # Errors
-    /// When it must be there and is not, or does not hold such a value.
+    /// When a required field is missing, or the value is invalid.
     pub fn read<T: FieldValue>(&self, name: &'static str) -> Result<T, FieldError> {
         T::read(self.get(name), name)
     }
@@ -149,15 +149,15 @@ impl fmt::Debug for Fields {
     }
 }
 
-/// What a field can hold.
+/// A type that can be stored in a header field.
 pub trait FieldValue: Sized {
-    /// Reads the text of the field `name`, if it is there.
+    /// Parses the value of field `name`. `text` is `None` if the field is absent.
     ///
     /// # Errors
-    /// When it must be there and is not, or does not hold such a value.
+    /// When a required field is missing, or the value is invalid.
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError>;
 
-    /// Writes its text; `false` if the field is to be left out.
+    /// Writes the value. Returns `false` if the field must be omitted.
     fn write(&self, to: &mut String) -> bool;
 }
 
@@ -173,7 +173,7 @@ impl<T: FieldValue> FieldValue for Option<T> {
 
 impl FieldValue for String {
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError> {
-        text.map(str::to_owned).ok_or(FieldError::Missing { name, expected: "a text" })
+        text.map(str::to_owned).ok_or(FieldError::Missing { name, expected: "a string" })
     }
 
     fn write(&self, to: &mut String) -> bool {
@@ -183,7 +183,7 @@ impl FieldValue for String {
 }
 
 impl FieldValue for bool {
-    /// `true`, whatever the case, or the C++ client's `1`; anything else is false, as Java reads it.
+    /// Accepts `true` in any case, and the C++ client's `1`. As in Java, anything else is false.
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError> {
         let text = text.ok_or(FieldError::Missing { name, expected: "true or false" })?;
         Ok(text.eq_ignore_ascii_case("true") || text == "1")
@@ -196,7 +196,7 @@ impl FieldValue for bool {
 
 impl FieldValue for i32 {
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError> {
-        number(text, name, "a whole number of 32 bits")
+        number(text, name, "a 32-bit integer")
     }
 
     fn write(&self, to: &mut String) -> bool {
@@ -206,7 +206,7 @@ impl FieldValue for i32 {
 
 impl FieldValue for i64 {
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError> {
-        number(text, name, "a whole number of 64 bits")
+        number(text, name, "a 64-bit integer")
     }
 
     fn write(&self, to: &mut String) -> bool {
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_by_their_type() {
+    fn values_are_parsed_by_type() {
         let fields = fields(&[("queueId", "-1"), ("offset", "9223372036854775807"), ("batch", "TRUE")]);
         assert_eq!(fields.read::<i32>("queueId"), Ok(-1));
         assert_eq!(fields.read::<i64>("offset"), Ok(i64::MAX));
@@ -246,20 +246,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_named() {
+    fn errors_name_the_missing_or_invalid_field() {
         let fields = fields(&[("classCRC", "4294967295")]);
         let error = fields.read::<i32>("classCRC").unwrap_err();
         assert_eq!(
             error.to_string(),
-            "classCRC of the header is \"4294967295\", expected a whole number of 32 bits"
+            "header field classCRC is \"4294967295\", expected a 32-bit integer"
         );
         let error = fields.read::<String>("topic").unwrap_err();
-        assert_eq!(error.to_string(), "the header lacks topic, expected a text");
-        assert!(fields.read::<Option<i32>>("classCRC").is_err(), "there, and wrong");
+        assert_eq!(error.to_string(), "header field topic is missing, expected a string");
+        assert!(fields.read::<Option<i32>>("classCRC").is_err(), "an optional field must be valid if present");
     }
 
     #[test]
-    fn fields_take_the_place_of_others() {
+    fn set_replaces_existing_fields() {
         let mut all = fields(&[("a", "1"), ("b", "2"), ("a", "3")]);
         all.set_all(&fields(&[("a", "4"), ("c", "5")]));
         assert_eq!(all, fields(&[("b", "2"), ("a", "4"), ("c", "5")]));
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_with_one_name_the_last_counts() {
+    fn last_duplicate_field_wins() {
         assert_eq!(fields(&[("a", "1"), ("a", "2")]).get("a"), Some("2"));
     }
 }

@@ -1,12 +1,12 @@
-//! Frames: how requests and responses lie in a stream of bytes.
+//! RocketMQ framing: the layout of requests and responses in a byte stream.
 //!
 //! ```text
 //! u32 length | u8 encoding | u24 header length | header | body
 //! ```
 //!
-//! All lengths are big-endian; `length` counts what follows it. A header is JSON or RocketMQ's own binary
-//! form; both hold the same, and each says by its encoding how it is to be read. Answers go in the
-//! encoding of their request.
+//! All lengths are big-endian, and `length` counts the bytes that follow it. A header is encoded as JSON or
+//! in RocketMQ's binary format. Both carry the same data, and the encoding byte selects between them. A
+//! response uses the encoding of its request.
 
 mod binary;
 mod text;
@@ -23,39 +23,39 @@ use super::{MAX_FIELDS, MAX_FRAME, MAX_HEADER, PROTOCOL_VERSION};
 /// A request or a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// How its header is written.
+    /// The header encoding.
     pub encoding: Encoding,
-    /// Of a request a [`RequestCode`], of a response a [`ResponseCode`], or a number that neither knows.
+    /// A [`RequestCode`] in a request, a [`ResponseCode`] in a response, or an unknown code.
     pub code: i32,
-    /// What its sender is written in.
+    /// The sender's implementation language.
     pub language: Language,
-    /// Its sender's version, as an ordinal of `MQVersion`; 0 if it did not say.
+    /// The sender's version as an `MQVersion` ordinal; 0 if absent.
     pub version: i32,
-    /// Which request; a response has that of its request.
+    /// The request ID. A response has the ID of its request.
     pub opaque: i32,
     /// See [`RESPONSE`](Self::RESPONSE) and [`ONE_WAY`](Self::ONE_WAY).
     pub flag: i32,
-    /// A sentence, of a response that failed; or a status.
+    /// The error message of a failed response, or a status.
     pub remark: Option<String>,
-    /// What the request or response says.
+    /// The header fields.
     pub fields: Fields,
-    /// What it carries. Empty and absent are one.
+    /// The body. An empty body and an absent one are equivalent.
     pub body: Bytes,
 }
 
-/// How a header is written: the byte in front of its length.
+/// The header encoding, given by the byte before the header length.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Encoding {
-    /// As JSON.
+    /// JSON.
     #[default]
     Json,
-    /// In RocketMQ's binary form.
+    /// RocketMQ's binary format.
     Binary,
 }
 
-/// What a peer is written in; answered with, shown, and of no consequence.
+/// A peer's implementation language, as reported in its frames.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names of RocketMQ's LanguageCode")]
+#[expect(missing_docs, reason = "variant names follow RocketMQ's LanguageCode")]
 pub enum Language {
     #[default]
     Java,
@@ -65,7 +65,7 @@ pub enum Language {
     Delphi,
     Erlang,
     Ruby,
-    /// Anything else, what nobody knows included.
+    /// Any other language, including unknown ones.
     Other,
     Http,
     Go,
@@ -75,7 +75,7 @@ pub enum Language {
 }
 
 impl Language {
-    /// All of them, in the order of their numbers, with their names.
+    /// All languages with their names, in the order of their codes.
     const ALL: [(Self, &'static str); 13] = [
         (Self::Java, "JAVA"),
         (Self::Cpp, "CPP"),
@@ -100,19 +100,19 @@ impl Language {
         Self::ALL.iter().find(|(_, own)| *own == name).map_or(Self::Other, |(language, _)| *language)
     }
 
-    /// Its name, as RocketMQ writes it.
+    /// Returns RocketMQ's name for the language.
     pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
     }
 }
 
 impl Frame {
-    /// The bit of [`flag`](Self::flag) that makes it a response.
+    /// The bit in [`flag`](Self::flag) that marks a response.
     pub const RESPONSE: i32 = 1;
-    /// The bit of [`flag`](Self::flag) of a request that wants no response.
+    /// The bit in [`flag`](Self::flag) that marks a one-way request, which gets no response.
     pub const ONE_WAY: i32 = 2;
 
-    /// A request.
+    /// Creates a request.
     pub fn request(code: RequestCode, opaque: i32, fields: Fields) -> Self {
         Self {
             encoding: Encoding::Json,
@@ -127,12 +127,12 @@ impl Frame {
         }
     }
 
-    /// A request that wants no response.
+    /// Creates a one-way request.
     pub fn one_way(code: RequestCode, opaque: i32, fields: Fields) -> Self {
         Self { flag: Self::ONE_WAY, ..Self::request(code, opaque, fields) }
     }
 
-    /// The response to this request, in its encoding.
+    /// Creates the response to this request, in the same encoding.
     pub fn response(&self, code: ResponseCode, remark: Option<String>) -> Self {
         Self {
             encoding: self.encoding,
@@ -147,25 +147,25 @@ impl Frame {
         }
     }
 
-    /// Whether it is a response.
+    /// Returns whether the frame is a response.
     pub fn is_response(&self) -> bool {
         self.flag & Self::RESPONSE != 0
     }
 
-    /// Whether it is a request that wants no response.
+    /// Returns whether the frame is a one-way request.
     pub fn is_one_way(&self) -> bool {
         self.flag & Self::ONE_WAY != 0
     }
 }
 
-/// What a peer may make us hold.
+/// Limits on the frames that a peer may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The largest frame, without its first four bytes.
+    /// Maximum frame size, excluding the four-byte length prefix.
     pub frame: usize,
-    /// The largest header, in bytes.
+    /// Maximum header size in bytes.
     pub header: usize,
-    /// How many fields a header may have.
+    /// Maximum number of header fields.
     pub fields: usize,
 }
 
@@ -175,45 +175,45 @@ impl Default for Limits {
     }
 }
 
-/// Why bytes are not a frame. The connection cannot go on.
+/// The reason why bytes are not a valid frame. The connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The peer speaks another protocol.
-    #[error("the peer speaks {0}, not the RocketMQ remoting protocol")]
+    /// The peer uses another protocol.
+    #[error("the peer uses {0}, not the RocketMQ remoting protocol")]
     NotRocketmq(&'static str),
-    /// The frame has no room for the length of its header.
-    #[error("a frame announces {announced} bytes; the smallest has {LENGTH}")]
+    /// The frame is too small to hold the header length.
+    #[error("a frame declares {announced} bytes; the minimum is {LENGTH}")]
     FrameTooSmall {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
     },
-    /// The frame is larger than is taken.
-    #[error("a frame announces {announced} bytes; at most {limit} are taken")]
+    /// The frame exceeds the size limit.
+    #[error("a frame declares {announced} bytes; the limit is {limit}")]
     FrameTooLarge {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
         /// See [`Limits::frame`].
         limit: usize,
     },
-    /// The header is larger than is taken.
-    #[error("a header announces {announced} bytes; at most {limit} are taken")]
+    /// The header exceeds the size limit.
+    #[error("a header declares {announced} bytes; the limit is {limit}")]
     HeaderTooLarge {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
         /// See [`Limits::header`].
         limit: usize,
     },
     /// The header is larger than its frame.
-    #[error("a header announces {announced} bytes; its frame has room for {room}")]
+    #[error("a header declares {announced} bytes, but its frame has only {room}")]
     HeaderBeyondFrame {
-        /// What it announces.
+        /// The declared size.
         announced: usize,
-        /// What the frame has left for it.
+        /// The bytes remaining in the frame.
         room: usize,
     },
-    /// The header is in an encoding that is not known.
-    #[error("a header has the encoding {0}; expected 0 (JSON) or 1 (binary)")]
+    /// The header encoding is unknown.
+    #[error("unknown header encoding {0}; expected 0 (JSON) or 1 (binary)")]
     UnknownEncoding(u8),
     /// The header has too many fields.
     #[error("a header has more than {limit} fields")]
@@ -221,33 +221,34 @@ pub enum DecodeError {
         /// See [`Limits::fields`].
         limit: usize,
     },
-    /// The header is not JSON.
-    #[error("a header is not JSON: {0}")]
+    /// The header is not valid JSON.
+    #[error("a header is not valid JSON: {0}")]
     Json(#[from] JsonError),
-    /// The header is JSON that does not say what a header says.
-    #[error("{name} of a header is {found}, expected {expected}")]
+    /// The header is valid JSON, but a member is missing or has the wrong type.
+    #[error("invalid header: {name} is {found}, expected {expected}")]
     Member {
-        /// Which member.
+        /// The name of the member.
         name: &'static str,
-        /// What it is.
+        /// The actual value.
         found: String,
-        /// What it should be.
+        /// A description of the expected value.
         expected: &'static str,
     },
-    /// A binary header ends too early, or a length within it is wrong.
-    #[error("a binary header is cut short in its {0}")]
+    /// A binary header is truncated or contains an invalid length.
+    #[error("a binary header is truncated in its {0}")]
     Cut(&'static str),
-    /// A text of a binary header is none.
+    /// A string in a binary header is not UTF-8.
     #[error("the {0} of a binary header is not UTF-8")]
     NotUtf8(&'static str),
-    /// Bytes follow what a binary header holds.
-    #[error("{0} bytes follow a binary header within its length")]
+    /// A binary header has trailing bytes.
+    #[error("a binary header has {0} trailing bytes")]
     TrailingBytes(usize),
 }
 
-/// Why a frame cannot be written.
+/// Error returned when a frame is too large to encode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the frame would have a header of {header} bytes and a body of {body}; at most {MAX_FRAME} fit")]
+#[error("the frame would have a header of {header} bytes and a body of {body}; the limit is {MAX_FRAME} in \
+     total")]
 pub struct EncodeError {
     /// The size of the header.
     pub header: usize,
@@ -255,47 +256,47 @@ pub struct EncodeError {
     pub body: usize,
 }
 
-/// A length on the wire.
+/// Size of a length field.
 const LENGTH: usize = 4;
 
-/// Room that is made for what comes before a body: most headers have less.
+/// Capacity reserved for the lengths and the header, which is enough for most frames.
 const HEAD_ROOM: usize = 512;
 
-/// Cuts a stream of bytes into frames.
+/// Splits a byte stream into frames.
 ///
-/// Announced lengths are checked as soon as they have arrived, and nothing is reserved for them.
+/// Declared lengths are checked as soon as they arrive, and no memory is reserved for them.
 #[derive(Clone, Debug, Default)]
 pub struct Decoder {
     limits: Limits,
 }
 
 impl Decoder {
-    /// A decoder with these limits.
+    /// Creates a decoder with these limits.
     pub fn new(limits: Limits) -> Self {
         Self { limits }
     }
 
-    /// Its limits.
+    /// Returns the decoder's limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// Takes the next frame off `buffer`. `Ok(None)`: it has not all arrived.
+    /// Removes the next frame from `buffer` and decodes it. Returns `Ok(None)` if the frame is incomplete.
     ///
-    /// Bodies share `buffer`'s memory.
+    /// Bodies share the memory of `buffer`.
     ///
     /// # Errors
-    /// See [`DecodeError`]; `buffer` is of no use then.
+    /// See [`DecodeError`]. The contents of `buffer` are then unusable.
     pub fn decode(&self, buffer: &mut BytesMut) -> Result<Option<Frame>, DecodeError> {
         self.cut(buffer)?.map(|frame| self.read(frame)).transpose()
     }
 
-    /// Takes the bytes of the next frame off `buffer`, as [`decode`](Self::decode) does, without reading it: they can
-    /// be passed on as they are.
+    /// Removes the next frame from `buffer` like [`decode`](Self::decode), but returns its raw bytes, which
+    /// can be forwarded unchanged.
     ///
     /// # Errors
-    /// When its lengths are wrong, or more than is taken; `buffer` is of no use then, but for a frame that is too large:
-    /// see [`head`](Self::head).
+    /// When a length is invalid or exceeds a limit. The contents of `buffer` are then unusable, except after
+    /// a frame that is too large: see [`peek_head`](Self::peek_head).
     pub fn cut(&self, buffer: &mut BytesMut) -> Result<Option<Bytes>, DecodeError> {
         let Some(total) = word_at(buffer, 0) else { return Ok(None) };
         let total = total as usize;
@@ -314,7 +315,7 @@ impl Decoder {
         Ok(Some(buffer.split_to(LENGTH + total).freeze()))
     }
 
-    /// The length of the header of a frame that announces `total` bytes, once that is there.
+    /// Returns the header length of a frame that declares `total` bytes, or `None` if it has not arrived yet.
     fn header_length(&self, buffer: &[u8], total: usize) -> Result<Option<usize>, DecodeError> {
         let Some(word) = word_at(buffer, LENGTH) else { return Ok(None) };
         encoding_of(word)?;
@@ -328,22 +329,22 @@ impl Decoder {
         Ok(Some(header))
     }
 
-    /// Reads the next frame up to its body, however large that is: gives it back without it, and how many bytes it has
-    /// as a whole. `Ok(None)`: the header has not all arrived. Takes nothing off `buffer`.
+    /// Decodes the header of the next frame, whatever the size of its body, without consuming `buffer`.
+    /// Returns the frame without its body and its total size, or `Ok(None)` if the header is incomplete.
     ///
     /// # Errors
-    /// When its header is too large, or cannot be read.
+    /// When the header is too large or invalid.
     pub fn head(&self, buffer: &[u8]) -> Result<Option<(Frame, usize)>, DecodeError> {
         let Some(total) = word_at(buffer, 0).map(|total| total as usize) else { return Ok(None) };
         let header = self.header_length(buffer, total)?;
-        let Some(head) = header.and_then(|header| buffer.get(..2 * LENGTH + header)) else { return Ok(None) };
-        Ok(Some((self.read(Bytes::copy_from_slice(head))?, LENGTH + total)))
+        let Some(bytes) = header.and_then(|header| buffer.get(..2 * LENGTH + header)) else { return Ok(None) };
+        Ok(Some((self.read(Bytes::copy_from_slice(bytes))?, LENGTH + total)))
     }
 
-    /// Reads a frame that was [cut](Self::cut) off a stream.
+    /// Decodes a raw frame returned by [`split_frame`](Self::split_frame).
     ///
     /// # Errors
-    /// When its header cannot be read.
+    /// When the header is invalid.
     pub fn read(&self, frame: Bytes) -> Result<Frame, DecodeError> {
         let mut body = frame;
         let word = word_at(&body, LENGTH).ok_or(DecodeError::Cut("length"))?;
@@ -360,7 +361,7 @@ impl Decoder {
     }
 }
 
-/// The encoding in front of a header's length.
+/// Returns the encoding in the high byte of the header length word.
 fn encoding_of(word: u32) -> Result<Encoding, DecodeError> {
     match (word >> 24) as u8 {
         0 => Ok(Encoding::Json),
@@ -369,21 +370,21 @@ fn encoding_of(word: u32) -> Result<Encoding, DecodeError> {
     }
 }
 
-/// Writes a frame. One whose numbers its encoding has no room for (a code above 32767 in the binary one) is
-/// written as JSON: whoever reads it looks at the encoding first.
+/// Encodes a frame. Falls back to JSON if its numbers do not fit the binary encoding, such as a code
+/// above 32767. The receiver selects its decoder by the encoding byte.
 ///
 /// # Errors
-/// When it is larger than clients take; nothing is written then.
+/// When the frame is larger than clients accept. Nothing is written in that case.
 pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), EncodeError> {
     encode_head(frame, frame.body.len(), out)?;
     out.put_slice(&frame.body);
     Ok(())
 }
 
-/// Writes a frame up to its body, whose `body` bytes the caller writes next; [`Frame::body`] is not looked at.
+/// Encodes a frame up to its body. The caller writes the `body` bytes next; [`Frame::body`] is ignored.
 ///
 /// # Errors
-/// When it is larger than clients take; nothing is written then.
+/// When the frame is larger than clients accept. Nothing is written in that case.
 pub fn encode_head(frame: &Frame, body: usize, out: &mut BytesMut) -> Result<(), EncodeError> {
     let start = out.len();
     out.reserve(HEAD_ROOM);
@@ -407,9 +408,10 @@ pub fn encode_head(frame: &Frame, body: usize, out: &mut BytesMut) -> Result<(),
     Ok(())
 }
 
-/// A text of a header with invalid UTF-8 replaced, as RocketMQ reads it. The C++ client passes on any bytes as properties.
+/// Decodes header text, replacing invalid UTF-8 as RocketMQ does. The C++ client sends arbitrary bytes as
+/// properties.
 fn lossy(bytes: &[u8]) -> Cow<'_, str> {
-    // The strict check is the faster one.
+    // Strict validation is faster, so try it first.
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
@@ -417,13 +419,13 @@ fn word_at(buffer: &[u8], at: usize) -> Option<u32> {
     buffer.get(at..)?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-/// What the first bytes of a stream say, if they are another protocol's.
+/// Returns the name of the protocol if the stream starts like HTTP or TLS.
 fn other_protocol(start: &[u8]) -> Option<&'static str> {
     const HTTP: [&[u8]; 6] = [b"GET ", b"PUT ", b"POST", b"HEAD", b"DELE", b"OPTI"];
     if HTTP.iter().any(|method| start.starts_with(method)) {
         return Some("HTTP");
     }
-    // A handshake record of any version of TLS.
+    // A handshake record of any TLS version.
     start.starts_with(&[0x16, 0x03]).then_some("TLS")
 }
 

@@ -1,6 +1,7 @@
-//! Frames that were recorded from RocketMQ 4.2.0 (Java), read, and written again.
+//! Golden tests with frames recorded from RocketMQ 4.2.0 (Java).
 //!
-//! Each is compared byte for byte: as it was recorded, without the one member that nobody needs.
+//! Each frame is decoded, re-encoded, and compared byte for byte with the recording, except for the unused
+//! member `serializeTypeCurrentRPC`.
 
 use bytes::BytesMut;
 
@@ -11,7 +12,7 @@ use super::header::{
 };
 use super::{Fields, Message, RequestCode, ResponseCode, batch, message, properties};
 
-/// What a filter server answers a pull with: one message.
+/// A filter server's pull response with one message.
 const FILTERED_PULL: &str = "\
     0000019e000000bf7b22636f6465223a302c226578744669656c6473223a7b2273756767657374576869636842726f6b6572\
     4964223a2230222c226e657874426567696e4f6666736574223a2233222c226d61784f6666736574223a2233222c226d696e\
@@ -23,21 +24,21 @@ const FILTERED_PULL: &str = "\
     5901433030303032303235413833354646443242323739344644313132393030303002574149540174727565025441475301\
     546167410253657175656e63654964013002";
 
-/// A filter server registers with its broker.
+/// A filter server's registration with its broker.
 const REGISTER: &str = "\
     00000098000000947b22636f6465223a3330312c226578744669656c6473223a7b2266696c74657253657276657241646472\
     223a223132372e302e302e313a3431313435227d2c22666c6167223a302c226c616e6775616765223a224a415641222c226f\
     7061717565223a352c2273657269616c697a655479706543757272656e74525043223a224a534f4e222c2276657273696f6e\
     223a3235327d";
 
-/// The answer to it.
+/// The response to that registration.
 const REGISTERED: &str = "\
     00000098000000947b22636f6465223a302c226578744669656c6473223a7b2262726f6b65724964223a2230222c2262726f\
     6b65724e616d65223a2262726f6b65722d61227d2c22666c6167223a312c226c616e6775616765223a224a415641222c226f\
     7061717565223a352c2273657269616c697a655479706543757272656e74525043223a224a534f4e222c2276657273696f6e\
     223a3235327d";
 
-/// A message.
+/// A send request with one message.
 const SEND: &str = "\
     00000183000001787b22636f6465223a3331302c226578744669656c6473223a7b2261223a225047222c2262223a22546f70\
     696346696c74657237222c2263223a22544257313032222c2264223a2234222c2265223a2232222c2266223a2230222c2267\
@@ -48,7 +49,7 @@ const SEND: &str = "\
     666c6167223a302c226c616e6775616765223a224a415641222c226f7061717565223a362c2273657269616c697a65547970\
     6543757272656e74525043223a224a534f4e222c2276657273696f6e223a3235327d68656c6c6f2030";
 
-/// Three messages at once.
+/// A batch send request with three messages.
 const SEND_BATCH: &str = "\
     00000261000001077b22636f6465223a3332302c226578744669656c6473223a7b2261223a225047222c2262223a22546f70\
     696346696c74657237222c2263223a22544257313032222c2264223a2234222c2265223a2230222c2266223a2230222c2267\
@@ -64,21 +65,21 @@ const SEND_BATCH: &str = "\
     3230323541383335464644324232373934464431314436303030430257414954017472756502544147530154616742025365\
     7175656e636549640131303202";
 
-/// A broker tells that a group has other members.
+/// A broker's notification that the members of a group have changed.
 const NOTIFY: &str = "\
     00000097000000937b22636f6465223a34302c226578744669656c6473223a7b22636f6e73756d657247726f7570223a2246\
     494c5445525352565f434f4e53554d4552227d2c22666c6167223a322c226c616e6775616765223a224a415641222c226f70\
     61717565223a372c2273657269616c697a655479706543757272656e74525043223a224a534f4e222c2276657273696f6e22\
     3a3235327d";
 
-/// A consumer tells how far it is.
+/// A consumer's offset commit.
 const UPDATE_OFFSET: &str = "\
     000000c1000000bd7b22636f6465223a31352c226578744669656c6473223a7b2271756575654964223a2230222c22636f6d\
     6d69744f6666736574223a2235222c22746f706963223a22546f70696346696c74657237222c22636f6e73756d657247726f\
     7570223a22434731227d2c22666c6167223a322c226c616e6775616765223a224a415641222c226f7061717565223a36302c\
     2273657269616c697a655479706543757272656e74525043223a224a534f4e222c2276657273696f6e223a3235327d";
 
-/// A route is asked for, in the binary form.
+/// A route request in the binary encoding.
 const ROUTE: &str = "\
     000000250100002100690000000000000900000000000000000000000c0005746f7069630000000154";
 
@@ -92,18 +93,19 @@ fn bytes(hex: &str) -> Vec<u8> {
 #[track_caller]
 fn decode(hex: &str) -> Frame {
     let mut stream = BytesMut::from(&bytes(hex)[..]);
-    let frame = Decoder::default().decode(&mut stream).unwrap().expect("it is whole");
+    let frame = Decoder::default().decode(&mut stream).unwrap().expect("the frame is complete");
     assert!(stream.is_empty());
     frame
 }
 
-/// Writes the frame with its fields in the order of the recording: a map of Java has an order of its own.
+/// Asserts that the frame encodes to the recording. The fields are first put in the recorded order, which
+/// comes from a Java map.
 #[track_caller]
 fn check_written(hex: &str, fields: &Fields, order: &[&'static str]) {
     let read = decode(hex);
     assert_eq!(fields.len(), order.len());
     let mut ordered = Fields::new();
-    order.iter().for_each(|name| ordered.push(name, fields.get(name).expect("it is there")));
+    order.iter().for_each(|name| ordered.push(name, fields.get(name).expect("the field is present")));
     let mut written = BytesMut::new();
     encode(&Frame { fields: ordered, ..read }, &mut written).unwrap();
     let mut recorded = bytes(hex);
@@ -121,7 +123,7 @@ fn check_written(hex: &str, fields: &Fields, order: &[&'static str]) {
 }
 
 #[test]
-fn a_filtered_pull() {
+fn filtered_pull_response_round_trips() {
     let frame = decode(FILTERED_PULL);
     assert_eq!((frame.code, frame.opaque, frame.is_response()), (ResponseCode::Success.number(), 48, true));
     assert_eq!((frame.version, frame.encoding), (252, Encoding::Json));
@@ -129,7 +131,7 @@ fn a_filtered_pull() {
         PullResult { suggest_which_broker_id: 0, next_begin_offset: 3, min_offset: 0, max_offset: 3 };
     assert_eq!(PullResult::read(&frame.fields).as_ref(), Ok(&result));
     let read: Vec<Message<'_>> = message::messages(&frame.body).map(Result::unwrap).collect();
-    let [message] = read[..] else { panic!("one message: {read:?}") };
+    let [message] = read[..] else { panic!("expected one message: {read:?}") };
     assert_eq!((message.topic, message.queue_id, message.queue_offset), ("TopicFilter7", 2, 0));
     assert_eq!(message.body, b"hello 0");
     assert_eq!(message.store_host, "127.0.0.1:20911".parse().unwrap());
@@ -145,7 +147,7 @@ fn a_filtered_pull() {
 }
 
 #[test]
-fn a_filter_server_and_its_broker() {
+fn filter_server_registration_round_trips() {
     let frame = decode(REGISTER);
     assert_eq!(RequestCode::of(frame.code), Some(RequestCode::RegisterFilterServer));
     let header = RegisterFilterServer { filter_server_addr: "127.0.0.1:41145".into() };
@@ -157,7 +159,7 @@ fn a_filter_server_and_its_broker() {
 }
 
 #[test]
-fn a_message_sent() {
+fn send_request_round_trips() {
     let frame = decode(SEND);
     assert_eq!(RequestCode::of(frame.code), Some(RequestCode::SendMessageV2));
     let header = SendMessage::of(RequestCode::SendMessageV2, &frame.fields).unwrap();
@@ -172,7 +174,7 @@ fn a_message_sent() {
 }
 
 #[test]
-fn three_messages_sent_at_once() {
+fn batch_send_request_round_trips() {
     let frame = decode(SEND_BATCH);
     assert_eq!(RequestCode::of(frame.code), Some(RequestCode::SendBatchMessage));
     let header = SendMessage::of(RequestCode::SendBatchMessage, &frame.fields).unwrap();
@@ -187,7 +189,7 @@ fn three_messages_sent_at_once() {
 }
 
 #[test]
-fn requests_that_want_no_response() {
+fn one_way_requests_round_trip() {
     let frame = decode(NOTIFY);
     assert!(frame.is_one_way() && !frame.is_response());
     assert_eq!(RequestCode::of(frame.code), Some(RequestCode::NotifyConsumerIdsChanged));
@@ -201,7 +203,7 @@ fn requests_that_want_no_response() {
 }
 
 #[test]
-fn a_request_in_the_binary_form() {
+fn binary_request_round_trips() {
     let frame = decode(ROUTE);
     assert_eq!((frame.encoding, frame.code, frame.opaque, frame.version), (Encoding::Binary, 105, 9, 0));
     let header = RouteRequest::read(&frame.fields).unwrap();
@@ -224,7 +226,7 @@ fn fields_of(header: &str) -> Fields {
 }
 
 #[test]
-fn pulls_of_consumers_and_filter_servers() {
+fn decodes_pulls_of_consumers_and_filter_servers() {
     let consumer = fields_of(
         r#"{"code":11,"extFields":{"queueId":"0","maxMsgNums":"32","sysFlag":"10","suspendTimeoutMillis":"15000","commitOffset":"0","topic":"TopicFilter7","queueOffset":"0","subVersion":"1795990844044","consumerGroup":"CG1"},"flag":0,"language":"JAVA","opaque":28,"serializeTypeCurrentRPC":"JSON","version":252}"#,
     );
@@ -241,7 +243,7 @@ fn pulls_of_consumers_and_filter_servers() {
 }
 
 #[test]
-fn a_message_sent_back() {
+fn decodes_send_back_request() {
     let fields = fields_of(
         r#"{"code":36,"extFields":{"maxReconsumeTimes":"16","offset":"2320","delayLevel":"0","originTopic":"TopicFilter7","originMsgId":"C00002025A835FFD2B2794FD11D6000C","unitMode":"false","group":"CG2"},"flag":0,"language":"JAVA","opaque":81,"serializeTypeCurrentRPC":"JSON","version":252}"#,
     );
@@ -250,7 +252,7 @@ fn a_message_sent_back() {
 }
 
 #[test]
-fn a_filter_of_a_consumer() {
+fn decodes_filter_class_registration() {
     let frame = frame_of(
         r#"{"code":302,"extFields":{"topic":"TopicFilter7","classCRC":"1419689","className":"org.apache.rocketmq.example.filter.MessageFilterImpl","consumerGroup":"CG1"},"flag":0,"language":"JAVA","opaque":16,"serializeTypeCurrentRPC":"JSON","version":252}"#,
         b"package org.apache.rocketmq.example.filter;",

@@ -1,7 +1,8 @@
-//! The typed headers of requests and responses: what is in a frame's fields.
+//! Typed request and response headers, parsed from a frame's fields. Numbers in parentheses are request
+//! codes.
 //!
-//! A field that a request must have and lacks, or that holds something else, is an error that names it.
-//! Fields that are not listed are passed over: newer clients send more.
+//! A missing or invalid field is an error that names the field. Unknown fields are ignored, because newer
+//! clients send more.
 //!
 //! Source: RocketMQ's `…RequestHeader` and `…ResponseHeader` classes of 4.2.0.
 
@@ -15,19 +16,19 @@ pub use send::{SendMessage, SendResult};
 
 use super::fields::{FieldError, Fields};
 
-/// What a frame's fields say, typed.
+/// A typed view of a frame's fields.
 pub trait Header: Sized {
-    /// Reads it.
+    /// Parses the header from a frame's fields.
     ///
     /// # Errors
-    /// When a field is missing or malformed; the error names it.
+    /// When a field is missing or malformed. The error names the field.
     fn read(fields: &Fields) -> Result<Self, FieldError>;
 
-    /// Writes it: fields that are `None` are left out.
+    /// Converts the header to fields, omitting those that are `None`.
     fn write(&self) -> Fields;
 }
 
-/// A header whose members have names on the wire.
+/// Defines a header struct and the wire name of each of its fields.
 macro_rules! header {
     (
         $(#[$doc:meta])*
@@ -55,205 +56,208 @@ macro_rules! header {
 pub(crate) use header;
 
 header! {
-    /// Where a queue's offsets are asked for: 30, 31, 32.
+    /// A request for the offsets or the earliest store time of a queue (30, 31, 32).
     Queue {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The queue.
+        /// The queue ID.
         queue_id: i32 = "queueId",
     }
 }
 
 header! {
-    /// An offset (29, 30, 31 and 14).
+    /// A response with an offset (14, 29, 30, 31).
     Offset {
-        /// In messages.
+        /// The offset, counted in messages.
         offset: i64 = "offset",
     }
 }
 
 header! {
-    /// The time of a queue's first message (32).
+    /// A response with the store time of a queue's first message (32).
     Timestamp {
-        /// In milliseconds since 1970; −1 if there is no message.
+        /// Milliseconds since the Unix epoch; −1 if the queue is empty.
         timestamp: i64 = "timestamp",
     }
 }
 
 header! {
-    /// The offset at a time (29).
+    /// A request for the offset at a time (29).
     SearchOffset {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The queue.
+        /// The queue ID.
         queue_id: i32 = "queueId",
-        /// In milliseconds since 1970.
+        /// Milliseconds since the Unix epoch.
         timestamp: i64 = "timestamp",
-        /// From 5.x: `LOWER` for the first message at or after the time, `UPPER` for the last one at or before it.
+        /// Since 5.x: `LOWER` for the first message at or after the time, `UPPER` for the last one at or
+        /// before it.
         boundary_type: Option<String> = "boundaryType",
     }
 }
 
 header! {
-    /// The offset that a group has reached (14).
+    /// A request for a group's committed offset (14).
     QueryConsumerOffset {
-        /// The group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The queue.
+        /// The queue ID.
         queue_id: i32 = "queueId",
-        /// From 5.x: whether 0 is the answer where there is none.
+        /// Since 5.x: whether to return 0 if the group has no offset.
         set_zero_if_not_found: Option<bool> = "setZeroIfNotFound",
     }
 }
 
 header! {
-    /// The messages of a topic that have a key (12).
+    /// A query for the messages of a topic that have a key (12).
     QueryMessage {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The key, or the id that its producer gave a message.
+        /// The key, or a producer-assigned message ID.
         key: String = "key",
-        /// At most so many.
+        /// The maximum number of messages to return.
         max_num: i32 = "maxNum",
-        /// Stored from then on, in milliseconds since 1970 …
+        /// The earliest store time, in milliseconds since the Unix epoch.
         begin_timestamp: i64 = "beginTimestamp",
-        /// … and until then.
+        /// The latest store time, in milliseconds since the Unix epoch.
         end_timestamp: i64 = "endTimestamp",
-        /// The key is a producer's message id, and all its copies are wanted whatever `max_num` is.
+        /// Whether the key is a producer-assigned message ID. All copies are then requested, regardless of
+        /// `max_num`.
         is_unique_key: Option<bool> = "_UNIQUE_KEY_QUERY",
-        /// From 5.4: what the key is compared with: `K` keys, `U` the producer's message id, `T` the tag.
+        /// Since 5.4: the index to search: `K` for keys, `U` for producer-assigned IDs, `T` for tags.
         index_type: Option<String> = "indexType",
-        /// From 5.4: continues an earlier query.
+        /// Since 5.4: the position from which to continue an earlier query.
         last_key: Option<String> = "lastKey",
     }
 }
 
 header! {
-    /// What comes with them.
+    /// The response header of a message query (12).
     QueryResult {
-        /// Up to when messages are known by their keys, in milliseconds since 1970.
+        /// The time up to which messages are indexed, in milliseconds since the Unix epoch.
         index_last_update_timestamp: i64 = "indexLastUpdateTimestamp",
-        /// The same as a place in the store.
+        /// The physical offset up to which messages are indexed.
         index_last_update_phyoffset: i64 = "indexLastUpdatePhyoffset",
     }
 }
 
 header! {
-    /// A group has reached this offset (15).
+    /// A request to commit a group's offset (15).
     UpdateConsumerOffset {
-        /// The group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The queue.
+        /// The queue ID.
         queue_id: i32 = "queueId",
-        /// The next one that it wants.
+        /// The offset of the next message to consume.
         commit_offset: i64 = "commitOffset",
     }
 }
 
 header! {
-    /// How far a group has come (208).
+    /// A request for a group's progress (208).
     GetConsumeStats {
-        /// The group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
-        /// The topic; without one, all that the group has an offset of.
+        /// The topic name; if absent, all topics in which the group has an offset.
         topic: Option<String> = "topic",
-        /// From 5.x: topics separated by `;`. Takes precedence over `topic`.
+        /// Since 5.x: topics separated by `;`. Takes precedence over `topic`.
         topic_list: Option<String> = "topicList",
     }
 }
 
 header! {
-    /// A group is to go on from a time (222, 220).
+    /// A request to reset a group's offsets to a time (220, 222).
     ResetOffset {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The group.
+        /// The consumer group.
         group: String = "group",
-        /// In milliseconds since 1970; −1 is the end.
+        /// Milliseconds since the Unix epoch; −1 means the end of the queue.
         timestamp: i64 = "timestamp",
-        /// Whether the group may go on from there if it has not come so far yet.
+        /// Whether the reset may move an offset forwards.
         is_force: bool = "isForce",
-        /// From 5.x: the only queue to reset; negative for all.
+        /// Since 5.x: the only queue to reset; negative for all.
         queue_id: Option<i32> = "queueId",
-        /// From 5.x: the offset in that queue, instead of a time; −1 for none.
+        /// Since 5.x: the offset in that queue, instead of a time; −1 for none.
         offset: Option<i64> = "offset",
     }
 }
 
 header! {
-    /// A group, whose members are asked for (38) or have changed (40).
+    /// A query for a group's members (38), or a notification that they have changed (40).
     Group {
-        /// The group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
     }
 }
 
 header! {
-    /// What a consumer is asked for (307).
+    /// A request for a consumer's running info (307).
     GetConsumerRunningInfo {
-        /// Its group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
-        /// The client.
+        /// The client ID.
         client_id: String = "clientId",
-        /// Whether the client is to include a thread dump.
+        /// Whether the client should include a thread dump.
         jstack_enable: Option<bool> = "jstackEnable",
     }
 }
 
 header! {
-    /// A client's groups end (35).
+    /// A request to remove a client from its groups (35).
     UnregisterClient {
-        /// The client.
+        /// The client ID.
         client_id: String = "clientID",
-        /// Its group of producers that ends.
+        /// The producer group to leave.
         producer_group: Option<String> = "producerGroup",
-        /// Its group of consumers that ends.
+        /// The consumer group to leave.
         consumer_group: Option<String> = "consumerGroup",
     }
 }
 
 header! {
-    /// A consumer could not use a message (36).
+    /// A request to redeliver a message that a consumer failed to process (36).
     SendBack {
-        /// Where the message lies in the store: its physical offset.
+        /// The physical offset of the message.
         offset: i64 = "offset",
-        /// The group.
+        /// The consumer group.
         group: String = "group",
-        /// After how long it comes again; 0 leaves that to the broker, a negative one gives it up.
+        /// The delay level for the redelivery. 0 lets the broker choose, and a negative value dead-letters
+        /// the message.
         delay_level: i32 = "delayLevel",
-        /// The message's own id.
+        /// The ID of the original message.
         origin_msg_id: Option<String> = "originMsgId",
-        /// The topic that it was sent to.
+        /// The topic that the message was originally sent to.
         origin_topic: Option<String> = "originTopic",
-        /// After how many times it is given up.
+        /// The number of redeliveries after which the message is dead-lettered.
         max_reconsume_times: Option<i32> = "maxReconsumeTimes",
     }
 }
 
 header! {
-    /// Which brokers have a topic's queues (105).
+    /// A request for a topic's route (105).
     RouteRequest {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// From 4.9.4: whether the answer must be JSON that anybody can read.
+        /// Since 4.9.4: whether the response must be standard JSON.
         accept_standard_json_only: Option<bool> = "acceptStandardJsonOnly",
     }
 }
 
 header! {
-    /// A topic with so many queues (17).
+    /// A request to create or update a topic (17).
     CreateTopic {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// How many queues are read.
+        /// The number of readable queues.
         read_queue_nums: i32 = "readQueueNums",
-        /// How many queues are written.
+        /// The number of writable queues.
         write_queue_nums: i32 = "writeQueueNums",
-        /// What may be done: 4 read, 2 write, 1 serve as a model for others.
+        /// Permission bits: 4 read, 2 write, 1 inherit (serve as a template for other topics).
         perm: i32 = "perm",
         /// `SINGLE_TAG` or `MULTI_TAG`.
         topic_filter_type: Option<String> = "topicFilterType",
@@ -261,47 +265,47 @@ header! {
         topic_sys_flag: Option<i32> = "topicSysFlag",
         /// Whether routes keep the topic's queues while their broker is down.
         order: Option<bool> = "order",
-        /// From 5.x: changes of attributes, as in `+a=b,-c`.
+        /// Since 5.x: attribute changes, such as `+a=b,-c`.
         attributes: Option<String> = "attributes",
     }
 }
 
 header! {
-    /// A topic (202, 215, 216, 351).
+    /// A request that names a topic (202, 215, 216, 351).
     Topic {
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
     }
 }
 
 header! {
-    /// A consumer's filter for a topic (302); its source is the body.
+    /// A request to register a consumer's filter for a topic (302). The body is the filter's source.
     RegisterFilterClass {
-        /// The group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The class, by its full name.
+        /// The fully qualified class name.
         class_name: String = "className",
-        /// Of the body, [`crc31`](super::crc31); 0 if its sender could not tell.
+        /// The [`crc31`](super::crc31) of the body; 0 if the sender could not compute it.
         class_crc: i32 = "classCRC",
     }
 }
 
 header! {
-    /// A filter server, to its broker (301).
+    /// A request to register a filter server with its broker (301).
     RegisterFilterServer {
-        /// `host:port`.
+        /// The filter server's address as `host:port`.
         filter_server_addr: String = "filterServerAddr",
     }
 }
 
 header! {
-    /// What a broker answers a filter server (301).
+    /// The broker's response to a filter server registration (301).
     FilterServerRegistered {
         /// The broker's name.
         broker_name: String = "brokerName",
-        /// 0: the master.
+        /// The broker ID; 0 is the master.
         broker_id: i64 = "brokerId",
     }
 }
@@ -311,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn header_round_trips() {
         let header = SendBack {
             offset: 2320,
             group: "CG2".into(),
@@ -327,8 +331,8 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_field_is_named() {
+    fn error_names_the_missing_field() {
         let error = Queue::read(&Fields::new()).unwrap_err();
-        assert_eq!(error.to_string(), "the header lacks topic, expected a text");
+        assert_eq!(error.to_string(), "header field topic is missing, expected a string");
     }
 }

@@ -1,10 +1,10 @@
-//! The JSON that RocketMQ writes and reads, which is not always JSON: keys may be numbers without quotes
-//! (`{0:"127.0.0.1:10911"}`), objects, or names without quotes or in single ones, and a comma may trail.
+//! Parser for RocketMQ's JSON dialect. Keys may be unquoted numbers (`{0:"127.0.0.1:10911"}`), objects, or
+//! unquoted or single-quoted names, and trailing commas are allowed.
 //!
-//! Read tolerantly, write strictly: what is written here is JSON, but for the one place where old clients
-//! expect keys without quotes (see [`body`](super::body)).
+//! Parsing is lenient and output is strict: everything written here is standard JSON, except where old
+//! clients expect unquoted keys (see [`body`](super::body)).
 //!
-//! Source: fastjson 1.2.29, which reads and writes everything in RocketMQ 4.2.0.
+//! Source: fastjson 1.2.29, which RocketMQ 4.2.0 uses for all JSON.
 
 use std::borrow::Cow;
 
@@ -12,50 +12,51 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Number, Value};
 
-/// How deep values may lie in each other.
+/// Maximum nesting depth of values.
 pub const MAX_DEPTH: usize = 32;
 
-/// The most values of one text, keys not counted. A value takes some 32 bytes in memory, and a key's text.
+/// Maximum number of values in a document, excluding keys. A value uses about 32 bytes of memory plus its
+/// key.
 pub const MAX_VALUES: usize = 256 * 1024;
 
-/// Why a text is not JSON, not even RocketMQ's.
+/// The reason why a document is not valid in RocketMQ's JSON dialect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JsonError {
-    /// It is not UTF-8.
-    #[error("the text is not UTF-8 from byte {at} on")]
+    /// The input is not UTF-8.
+    #[error("invalid UTF-8 at byte {at}")]
     NotUtf8 {
-        /// Where.
+        /// The byte offset.
         at: usize,
     },
-    /// Something else stands where this should.
+    /// The input has an unexpected token.
     #[error("at byte {at}: expected {expected}, found {found}")]
     Unexpected {
-        /// Where.
+        /// The byte offset.
         at: usize,
-        /// What should stand there.
+        /// A description of the expected token.
         expected: &'static str,
-        /// What does.
+        /// The character that was found.
         found: String,
     },
-    /// Values lie too deep in each other.
-    #[error("at byte {at}: values lie deeper in each other than {MAX_DEPTH}")]
+    /// Values are nested too deeply.
+    #[error("at byte {at}: values are nested more than {MAX_DEPTH} levels deep")]
     TooDeep {
-        /// Where.
+        /// The byte offset.
         at: usize,
     },
     /// There are too many values.
-    #[error("the text has more than {limit} values")]
+    #[error("the document has more than {limit} values")]
     TooMany {
-        /// How many are taken.
+        /// The maximum number of values.
         limit: usize,
     },
-    /// It is JSON, and of another shape than is expected.
+    /// The document is valid, but does not match the expected type.
     #[error("{0}")]
     Shape(String),
 }
 
-/// Reads a text of at most `limit` values.
+/// Parses a document of at most `limit` values.
 ///
 /// # Errors
 /// See [`JsonError`].
@@ -66,10 +67,10 @@ pub fn parse(text: &[u8], limit: usize) -> Result<Value, JsonError> {
     Ok(value)
 }
 
-/// Reads a body. A member whose value is `null` counts as absent.
+/// Parses a body. A member whose value is `null` is treated as absent.
 ///
 /// # Errors
-/// When it is not JSON, or of another shape than `T`; the error names the key.
+/// When the body is not valid JSON or does not match `T`. The error names the key.
 pub fn from_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
     let mut value = parse(body, MAX_VALUES)?;
     remove_nulls(&mut value);
@@ -87,9 +88,9 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-/// Writes a body.
+/// Serialises a body as standard JSON.
 pub fn to_body<T: Serialize>(body: &T) -> Vec<u8> {
-    serde_json::to_vec(body).expect("bodies have names for keys and write to memory")
+    serde_json::to_vec(body).expect("bodies have string keys, and writing to memory cannot fail")
 }
 
 pub(super) struct Reader<'a> {
@@ -100,25 +101,25 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// For a text of at most `limit` values.
+    /// Creates a reader for a document of at most `limit` values.
     pub(super) fn new(text: &'a [u8], limit: usize) -> Result<Self, JsonError> {
         let text =
             std::str::from_utf8(text).map_err(|error| JsonError::NotUtf8 { at: error.valid_up_to() })?;
         Ok(Self::of_text(text, limit))
     }
 
-    /// As [`new`](Self::new), for a text that is known to be UTF-8.
+    /// Like [`new`](Self::new), for input that is known to be UTF-8.
     pub(super) fn of_text(text: &'a str, limit: usize) -> Self {
         Self { text, at: 0, left: limit, limit }
     }
 
-    /// Checks that nothing but space is left.
+    /// Checks that only whitespace remains.
     pub(super) fn end(&mut self) -> Result<(), JsonError> {
         self.skip_space();
-        if self.peek().is_some() { Err(self.unexpected("the end")) } else { Ok(()) }
+        if self.peek().is_some() { Err(self.unexpected("end of input")) } else { Ok(()) }
     }
 
-    /// The next value, which lies so deep in others.
+    /// Parses the next value, at nesting depth `depth`.
     pub(super) fn value(&mut self, depth: usize) -> Result<Value, JsonError> {
         if depth > MAX_DEPTH {
             return Err(JsonError::TooDeep { at: self.at });
@@ -144,7 +145,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The text that comes next, if what does is one.
+    /// Parses the next value if it is a string.
     pub(super) fn text(&mut self) -> Result<Option<Cow<'a, str>>, JsonError> {
         self.skip_space();
         match self.peek() {
@@ -153,13 +154,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether an object comes next.
+    /// Returns whether the next value is an object.
     pub(super) fn is_at_object(&mut self) -> bool {
         self.skip_space();
         self.peek() == Some(b'{')
     }
 
-    /// Reads the object that comes next: `member` takes the value of each name.
+    /// Parses the next object, calling `member` with each name to consume its value.
     pub(super) fn members<E: From<JsonError>>(
         &mut self,
         depth: usize,
@@ -173,7 +174,7 @@ impl<'a> Reader<'a> {
                     self.at += 1;
                     return Ok(());
                 }
-                // One after the last pair, or several: fastjson takes them.
+                // fastjson accepts trailing and repeated commas.
                 Some(b',') => {
                     self.at += 1;
                     continue;
@@ -215,7 +216,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A text in quotes of either kind, a name, a number, or an object: all of them are read as texts, the last as it stands.
+    /// Parses a key as a string: a string in either kind of quotes, a name, a number, or an object, which is
+    /// taken verbatim.
     fn key(&mut self, depth: usize) -> Result<Cow<'a, str>, JsonError> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => return self.string(quote),
@@ -244,9 +246,9 @@ impl<'a> Reader<'a> {
             let end = memchr::memchr2(quote, b'\\', rest);
             let Some(end) = end else {
                 self.at = self.text.len();
-                return Err(self.unexpected("the end of a text"));
+                return Err(self.unexpected("a closing quote"));
             };
-            // Quotes and backslashes are one byte each, so both ends are those of characters.
+            // Quotes and backslashes are single bytes, so both ends are character boundaries.
             string += &self.text[self.at..self.at + end];
             self.at += end + 1;
             if rest[end] == quote {
@@ -271,13 +273,13 @@ impl<'a> Reader<'a> {
             '0' => '\0',
             '"' | '\'' | '\\' | '/' => kind,
             'u' => return self.unicode(),
-            _ => return Err(self.unexpected("an escape")),
+            _ => return Err(self.unexpected("a valid escape")),
         };
         self.at += 1;
         Ok(plain)
     }
 
-    /// `uXXXX`, and the second half of a pair. A half alone is no character: it becomes U+FFFD.
+    /// Parses `uXXXX`, and the second half of a surrogate pair. A lone surrogate becomes U+FFFD.
     fn unicode(&mut self) -> Result<char, JsonError> {
         let first = self.unit()?;
         if let 0xd800..0xdc00 = first
@@ -352,7 +354,7 @@ impl<'a> Reader<'a> {
     fn unexpected(&self, expected: &'static str) -> JsonError {
         let found = match self.text.get(self.at..).and_then(|rest| rest.chars().next()) {
             Some(found) => format!("{found:?}"),
-            None => "the end".to_owned(),
+            None => "end of input".to_owned(),
         };
         JsonError::Unexpected { at: self.at, expected, found }
     }
@@ -375,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_read() {
+    fn parses_standard_json() {
         let text = r#" {"a":[1,-2,3.5,1e3,true,false,null,"x"],"b":{},"c":[]} "#;
         check(text, &serde_json::from_str(text).unwrap());
         check("18446744073709551615", &json!(u64::MAX));
@@ -383,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fastjson_reads_too_is_read() {
+    fn parses_fastjson_extensions() {
         check(r#"{0:"a",1:"b"}"#, &json!({ "0": "a", "1": "b" }));
         check("{code:1,'two':2,\"three\":'it',}", &json!({ "code": 1, "two": 2, "three": "it" }));
         check("[1,2,]", &json!([1, 2]));
@@ -394,32 +396,32 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_place() {
-        check_refused("{\"a\":1", "at byte 6: expected a comma or the end of the object, found the end");
+    fn syntax_errors_report_their_position() {
+        check_refused("{\"a\":1", "at byte 6: expected a comma or the end of the object, found end of input");
         check_refused("{\"a\" 1}", "at byte 5: expected a colon, found '1'");
         check_refused("{[]:1}", "at byte 1: expected a key, found '['");
-        check_refused("\"a", "at byte 2: expected the end of a text, found the end");
-        check_refused("\"\\x\"", "at byte 2: expected an escape, found 'x'");
+        check_refused("\"a", "at byte 2: expected a closing quote, found end of input");
+        check_refused("\"\\x\"", "at byte 2: expected a valid escape, found 'x'");
         check_refused("\"\\u12\"", "at byte 3: expected four hexadecimal digits, found '1'");
-        check_refused("\"\\", "at byte 2: expected an escaped character, found the end");
+        check_refused("\"\\", "at byte 2: expected an escaped character, found end of input");
         check_refused("nul", "at byte 0: expected a value, found 'n'");
         check_refused("1-", "at byte 0: expected a number, found '1'");
-        check_refused("{} x", "at byte 3: expected the end, found 'x'");
-        check_refused("", "at byte 0: expected a value, found the end");
+        check_refused("{} x", "at byte 3: expected end of input, found 'x'");
+        check_refused("", "at byte 0: expected a value, found end of input");
         assert_eq!(parse(b"\"\xff\"", 9), Err(JsonError::NotUtf8 { at: 1 }));
     }
 
     #[test]
-    fn what_it_makes_is_bounded() {
+    fn depth_and_value_count_are_bounded() {
         let deep = "[".repeat(MAX_DEPTH + 2);
-        check_refused(&deep, "at byte 33: values lie deeper in each other than 32");
-        check_refused(&format!("[{}]", "1,".repeat(100)), "the text has more than 100 values");
+        check_refused(&deep, "at byte 33: values are nested more than 32 levels deep");
+        check_refused(&format!("[{}]", "1,".repeat(100)), "the document has more than 100 values");
         let key = format!("{}}}{}", "{".repeat(MAX_DEPTH), ":1}".repeat(MAX_DEPTH - 1));
         check(&format!("{{{key}:1}}"), &json!({ key: 1 }));
     }
 
     #[test]
-    fn a_body_of_another_shape_is_told() {
+    fn type_mismatch_is_reported() {
         let error = from_body::<Vec<u32>>(b"[1,\"x\"]").unwrap_err();
         assert_eq!(error.to_string(), "invalid type: string \"x\", expected u32");
     }

@@ -1,7 +1,7 @@
 //! Conversion of stored messages for older clients.
 //!
-//! A client that cannot decode a message silently drops it and the rest of the pull response. Clients before 5.0 know no
-//! codec but zlib, and clients before 4.6 cannot decode IPv6 addresses.
+//! A client that cannot decode a message silently drops it and the rest of the pull response. Clients before
+//! 5.0 support only zlib, and clients before 4.6 cannot decode IPv6 addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -16,18 +16,18 @@ const IPV6_VERSION: i32 = 333;
 /// The first version that decodes LZ4 and zstd: 5.0.0.
 const CODECS_VERSION: i32 = 413;
 
-/// Why a message cannot be converted.
+/// The reason why a message cannot be converted.
 #[derive(Debug, thiserror::Error)]
 pub enum ConversionError {
-    /// Its body cannot be decompressed.
+    /// The body cannot be decompressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
-    /// It is damaged, or too large after the conversion.
+    /// The message is corrupt, or too large after the conversion.
     #[error(transparent)]
     Message(#[from] MessageError),
 }
 
-/// Whether a client of this version needs the stored message [converted](convert).
+/// Returns whether a client of this version needs the stored message to be [converted](convert).
 pub fn needs_conversion(stored: &[u8], version: i32) -> bool {
     Message::sys_flag_of(stored).is_some_and(|flags| {
         let has_ipv6 = flags & (sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6) != 0;
@@ -35,7 +35,8 @@ pub fn needs_conversion(stored: &[u8], version: i32) -> bool {
     })
 }
 
-/// The stored message as a client of this version can decode it. Its body may have `limit` bytes when decompressed.
+/// Converts a stored message for a client of this version. `limit` is the maximum decompressed size of its
+/// body in bytes.
 ///
 /// # Errors
 /// See [`ConversionError`].
@@ -113,7 +114,7 @@ mod tests {
             assert!(needs_conversion(&message, V4_9_8) && !needs_conversion(&message, CODECS_VERSION));
             assert_eq!(convert(&message, V4_9_8, 7000).unwrap(), plain);
             let error = convert(&message, V4_9_8, 6999).unwrap_err();
-            assert_eq!(error.to_string(), "the body has more than 6999 bytes when unpacked");
+            assert_eq!(error.to_string(), "the decompressed body exceeds 6999 bytes");
         }
         let zlib = compress(&body);
         for readable in [plain, stored(host, 1, &zlib), stored(host, 0x301, &zlib), Bytes::from("short")] {
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_too_large_to_send_uncompressed_becomes_zlib() {
+    fn body_too_large_to_send_uncompressed_becomes_zlib() {
         let body = vec![7; MAX_BODY + 1];
         let message = stored("127.0.0.1:1", ZSTD, &zstd::bulk::compress(&body, 3).unwrap());
         let converted = convert(&message, V4_9_8, body.len()).unwrap();
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn fuzz_any_message_is_converted_or_refused() {
+    fn fuzz_converted_messages_need_no_further_conversion() {
         let packed = zstd::bulk::compress(&b"a weir ".repeat(100), 3).unwrap();
         let seeds = [stored("[::1]:1", ZSTD, &packed).to_vec(), stored("127.0.0.1:1", LZ4, b"none").to_vec()];
         weir_fuzz::fuzz(&seeds, |bytes, _| {

@@ -1,4 +1,4 @@
-//! A message as it is stored and as a pull returns it, and the ids that are made of it.
+//! The RocketMQ message format, as stored and as returned by a pull, and message IDs.
 //!
 //! ```text
 //! u32 total | u32 magic | u32 crc of the body | i32 queue | i32 flag | i64 queue offset | i64 physical offset
@@ -6,8 +6,8 @@
 //! | i64 prepared transaction offset | i32 length, body | u8 length, topic | i16 length, properties
 //! ```
 //!
-//! All numbers are big-endian; a host is its address, of 4 or 16 bytes, and its port in 4. The total counts
-//! itself. Messages lie in a pull's body without anything between them.
+//! All numbers are big-endian. A host is an address of 4 or 16 bytes followed by a 4-byte port. `total`
+//! includes its own size. The body of a pull response is a plain concatenation of messages.
 //!
 //! Source: RocketMQ `MessageDecoder` and `CommitLog`.
 
@@ -22,128 +22,128 @@ pub use id::{BadMessageId, MessageId};
 use super::crc31;
 use super::properties::MAX_PROPERTIES;
 
-/// What stands in front of a message.
+/// The magic number of a message.
 const MAGIC: u32 = 0xdaa3_20a7;
 
-/// The same of 5.x, with a topic that may be longer.
+/// The magic number of the 5.x format, which allows longer topic names.
 const MAGIC_V2: u32 = 0xdaa3_20ab;
 
-/// The longest topic, in bytes.
+/// Maximum length of a topic name in bytes.
 pub const MAX_TOPIC: usize = i8::MAX as usize;
 
-/// The longest body, in bytes. RocketMQ: `maxMessageSize`.
+/// Maximum size of a body in bytes. RocketMQ: `maxMessageSize`.
 pub const MAX_BODY: usize = 4 * 1024 * 1024;
 
-/// Where the flags lie in a message's bytes.
+/// Byte offset of the system flags in an encoded message.
 const SYS_FLAG_AT: usize = 36;
 
-/// What a message is beside its content.
+/// The system flags of a message.
 pub mod sys_flag {
-    /// The body is packed.
+    /// The body is compressed.
     pub const COMPRESSED: i32 = 0x1;
     /// The topic allows several tags. No client acts on it.
     pub const MULTI_TAGS: i32 = 0x2;
-    /// Which part of a transaction it is: 0 none, 4 prepared, 8 committed, 12 rolled back.
+    /// The transaction state: 0 none, 4 prepared, 8 committed, 12 rolled back.
     pub const TRANSACTION: i32 = 0xc;
-    /// The host that it was born on has an address of 16 bytes.
+    /// The producer's address is IPv6.
     pub const BORN_HOST_V6: i32 = 0x10;
-    /// The host that stores it has an address of 16 bytes.
+    /// The broker's address is IPv6.
     pub const STORE_HOST_V6: i32 = 0x20;
-    /// How it is packed; see [`compression`](crate::rocketmq::compression).
+    /// The compression codec; see [`compression`](crate::rocketmq::compression).
     pub const COMPRESSION_TYPE: i32 = 0x700;
 }
 
-/// A message, whose texts and body lie elsewhere.
+/// A message that borrows its strings and body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// Its queue.
+    /// The queue ID.
     pub queue_id: i32,
-    /// The user's own bits.
+    /// Application-defined flags.
     pub flag: i32,
-    /// Its offset in its queue.
+    /// The offset in the queue.
     pub queue_offset: i64,
-    /// Where it lies in the store.
+    /// The position in the store.
     pub physical_offset: i64,
-    /// See [`sys_flag`]. The bits that say how long a host's address is follow the hosts.
+    /// See [`sys_flag`]. When encoding, the IPv6 bits are derived from the hosts.
     pub sys_flag: i32,
-    /// When its producer made it, in milliseconds since 1970.
+    /// The producer's creation time, in milliseconds since the Unix epoch.
     pub born_timestamp: i64,
-    /// Where its producer is.
+    /// The producer's address.
     pub born_host: SocketAddr,
-    /// When it was stored, in milliseconds since 1970.
+    /// The store time, in milliseconds since the Unix epoch.
     pub store_timestamp: i64,
-    /// Which broker stored it.
+    /// The address of the broker that stored the message.
     pub store_host: SocketAddr,
-    /// How often it was consumed before.
+    /// The number of earlier deliveries.
     pub reconsume_times: i32,
-    /// Of a transaction.
+    /// The offset of the half message, for a transactional message.
     pub prepared_transaction_offset: i64,
-    /// As it was sent: packed, if its flags say so.
+    /// The body as it was sent, compressed if the flags indicate that.
     pub body: &'a [u8],
-    /// Its topic.
+    /// The topic name.
     pub topic: &'a str,
     /// See [`properties`](super::properties).
     pub properties: &'a str,
 }
 
-/// Why bytes are not a message.
+/// The reason why a message cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MessageError {
-    /// They end too early, or a length within them is wrong.
-    #[error("a message is cut short in its {0}")]
+    /// The message is truncated or contains an invalid length.
+    #[error("a message is truncated in its {0}")]
     Cut(&'static str),
-    /// They are something else.
-    #[error("a message begins with the magic {0:08x}; expected {MAGIC:08x} or {MAGIC_V2:08x}")]
+    /// The magic number is wrong.
+    #[error("a message has the magic number {0:08x}; expected {MAGIC:08x} or {MAGIC_V2:08x}")]
     Magic(u32),
-    /// Another size than it says.
-    #[error("a message of {announced} bytes holds {actual}")]
+    /// The size differs from the declared size.
+    #[error("a message declares {announced} bytes, but its fields have {actual}")]
     Size {
-        /// What it says.
+        /// The declared size.
         announced: usize,
-        /// What its parts come to.
+        /// The total size of the fields.
         actual: usize,
     },
-    /// Its body has another checksum than it says.
-    #[error("a message's body has the checksum {actual:08x}, its message says {announced:08x}")]
+    /// The body's checksum does not match.
+    #[error("a message's body has the checksum {actual:08x}, but the message declares {announced:08x}")]
     Checksum {
-        /// What it says.
+        /// The declared checksum.
         announced: u32,
-        /// What it has.
+        /// The computed checksum.
         actual: u32,
     },
-    /// A text is none.
+    /// A string is not UTF-8.
     #[error("the {0} of a message is not UTF-8")]
     NotUtf8(&'static str),
-    /// A host's port needs more than 16 bits.
-    #[error("a host of a message has the port {0}")]
+    /// A host's port exceeds 16 bits.
+    #[error("a host in a message has the invalid port {0}")]
     Port(u32),
-    /// A part of it is too long to be written.
-    #[error("the {part} of a message has {length} bytes; at most {most} are taken")]
+    /// A field is too long to encode.
+    #[error("the {part} field of a message has {length} bytes; the limit is {most}")]
     TooLong {
-        /// Which part.
+        /// The name of the field.
         part: &'static str,
-        /// How many bytes it has.
+        /// The field's length in bytes.
         length: usize,
-        /// How many are taken.
+        /// The maximum length in bytes.
         most: usize,
     },
 }
 
 impl<'a> Message<'a> {
-    /// Where the offset in the queue lies in a message's bytes; the physical one follows it.
+    /// Byte offset of the queue offset in an encoded message. The physical offset follows it.
     const QUEUE_OFFSET_AT: usize = 20;
-    /// Where the time of birth does.
+    /// Byte offset of the born timestamp.
     const BORN_TIMESTAMP_AT: usize = 40;
-    /// Where the time of storing does in those of a message whose producer has an address of 4 bytes.
+    /// Byte offset of the store timestamp, if the producer's address is IPv4.
     const STORE_TIMESTAMP_AT: usize = 56;
-    /// Where the length of the body does in those of a message both of whose hosts have such addresses.
+    /// Byte offset of the body length, if both addresses are IPv4.
     const BODY_AT: usize = 84;
 
-    /// Takes the first message off `bytes`. Its body's checksum is looked at.
+    /// Removes the first message from `bytes` and verifies its body's checksum.
     ///
     /// # Errors
-    /// See [`MessageError`]; `bytes` are as they were.
+    /// See [`MessageError`]. `bytes` is then unchanged.
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, MessageError> {
         let mut rest = Reader(bytes);
         let total = rest.u32("size")? as usize;
@@ -160,9 +160,9 @@ impl<'a> Message<'a> {
         let queue_offset = rest.i64("queue offset")?;
         let physical_offset = rest.i64("physical offset")?;
         let sys_flag = rest.i32("system flags")?;
-        let born_timestamp = rest.i64("time of birth")?;
+        let born_timestamp = rest.i64("born timestamp")?;
         let born_host = rest.host(sys_flag & sys_flag::BORN_HOST_V6 != 0, "born host")?;
-        let store_timestamp = rest.i64("time of storing")?;
+        let store_timestamp = rest.i64("store timestamp")?;
         let store_host = rest.host(sys_flag & sys_flag::STORE_HOST_V6 != 0, "store host")?;
         let reconsume_times = rest.i32("reconsume times")?;
         let prepared_transaction_offset = rest.i64("prepared transaction offset")?;
@@ -179,7 +179,7 @@ impl<'a> Message<'a> {
             return Err(MessageError::Size { announced: total, actual: total - rest.0.len() });
         }
         let actual = crc31(body);
-        // A broker that does not compute them writes 0.
+        // A broker that computes no checksums writes 0.
         if announced != 0 && announced != actual {
             return Err(MessageError::Checksum { announced, actual });
         }
@@ -202,7 +202,7 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// How many bytes it takes.
+    /// Returns the encoded size in bytes.
     pub fn encoded_len(&self) -> usize {
         let host = |host: &SocketAddr| if host.is_ipv6() { 20 } else { 8 };
         75 + host(&self.born_host)
@@ -212,10 +212,10 @@ impl<'a> Message<'a> {
             + self.properties.len()
     }
 
-    /// Writes it.
+    /// Encodes the message.
     ///
     /// # Errors
-    /// When topic, properties or body are too long; nothing is written then.
+    /// When the topic, properties or body are too long. Nothing is written in that case.
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), MessageError> {
         let parts = [
             ("topic", self.topic.len(), MAX_TOPIC),
@@ -256,12 +256,12 @@ impl<'a> Message<'a> {
         Ok(())
     }
 
-    /// The offset in the queue in a message's bytes, without reading the rest; `None` if they are cut short.
+    /// Reads only the queue offset of an encoded message. Returns `None` if the message is truncated.
     pub fn queue_offset_of(bytes: &[u8]) -> Option<i64> {
         bytes.get(Self::QUEUE_OFFSET_AT..)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
     }
 
-    /// The id in a message's bytes, without reading the rest; `None` if they are cut short.
+    /// Reads only the ID of an encoded message. Returns `None` if the message is truncated.
     pub fn id_of(bytes: &[u8]) -> Option<MessageId> {
         let physical_offset = Reader(bytes.get(Self::QUEUE_OFFSET_AT + 8..)?).i64("physical offset").ok()?;
         let is_v6 = Self::sys_flag_of(bytes)? & sys_flag::STORE_HOST_V6 != 0;
@@ -269,25 +269,25 @@ impl<'a> Message<'a> {
         Some(MessageId { store_host: rest.host(is_v6, "store host").ok()?, physical_offset })
     }
 
-    /// The time of storing in a message's bytes, without reading the rest; `None` if they are cut short.
+    /// Reads only the store timestamp of an encoded message. Returns `None` if the message is truncated.
     pub fn store_timestamp_of(bytes: &[u8]) -> Option<i64> {
         let at = Self::store_timestamp_at(bytes)?;
         bytes.get(at..)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
     }
 
-    /// Where the time of storing lies in a message's bytes.
+    /// Returns the byte offset of the store timestamp in an encoded message.
     fn store_timestamp_at(bytes: &[u8]) -> Option<usize> {
         let flags = Self::sys_flag_of(bytes)?;
         Some(Self::STORE_TIMESTAMP_AT + if flags & sys_flag::BORN_HOST_V6 != 0 { 12 } else { 0 })
     }
 
-    /// When its producer made it, in a message's bytes, without reading the rest; `None` if they are cut short.
+    /// Reads only the born timestamp of an encoded message. Returns `None` if the message is truncated.
     pub fn born_timestamp_of(bytes: &[u8]) -> Option<i64> {
         bytes.get(Self::BORN_TIMESTAMP_AT..)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
     }
 
-    /// The [`properties`](super::properties) in a message's bytes, without reading the rest; `None` if they are cut short or
-    /// no text. For a message that was checked before, or will be: nothing else of it is.
+    /// Reads only the [`properties`](super::properties) of an encoded message. Returns `None` if they are
+    /// truncated or not UTF-8. Nothing else is validated, so the caller must validate the message separately.
     pub fn properties_of(bytes: &[u8]) -> Option<&str> {
         let (_, mut rest) = Self::body_and_rest(bytes)?;
         let length = match bytes.get(4..)?.first_chunk()? {
@@ -299,8 +299,8 @@ impl<'a> Message<'a> {
         text(rest.bytes(length.into(), "properties").ok()?, "properties").ok()
     }
 
-    /// The [flags](Self::sys_flag) and the body in a message's bytes, as [`properties_of`](Self::properties_of) has its
-    /// properties.
+    /// Reads only the [flags](Self::sys_flag) and the body of an encoded message, like
+    /// [`properties_of`](Self::properties_of).
     pub fn body_of(bytes: &[u8]) -> Option<(i32, &[u8])> {
         Some((Self::sys_flag_of(bytes)?, Self::body_and_rest(bytes)?.0))
     }
@@ -318,15 +318,15 @@ impl<'a> Message<'a> {
         bytes.get(SYS_FLAG_AT..)?.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
     }
 
-    /// Writes both offsets into a message's bytes, if they are not cut short.
+    /// Overwrites both offsets in an encoded message. Does nothing if the message is truncated.
     pub fn place(bytes: &mut [u8], queue_offset: i64, physical_offset: i64) {
-        if let Some(place) = bytes.get_mut(Self::QUEUE_OFFSET_AT..Self::QUEUE_OFFSET_AT + 16) {
-            place[..8].copy_from_slice(&queue_offset.to_be_bytes());
-            place[8..].copy_from_slice(&physical_offset.to_be_bytes());
+        if let Some(offsets) = bytes.get_mut(Self::QUEUE_OFFSET_AT..Self::QUEUE_OFFSET_AT + 16) {
+            offsets[..8].copy_from_slice(&queue_offset.to_be_bytes());
+            offsets[8..].copy_from_slice(&physical_offset.to_be_bytes());
         }
     }
 
-    /// Writes another time of storing into a message's bytes, if they are not cut short.
+    /// Overwrites the store timestamp in an encoded message. Does nothing if the message is truncated.
     pub fn stamp(bytes: &mut [u8], store_timestamp: i64) {
         let place = Self::store_timestamp_at(bytes).and_then(|at| bytes.get_mut(at..at + 8));
         if let Some(place) = place {
@@ -335,12 +335,12 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The bytes of each message of a pull's body, unread but for their lengths.
+/// Splits the body of a pull response into encoded messages, reading only their lengths.
 ///
 /// # Errors
-/// When a length is wrong: what lies behind it is nowhere.
+/// When a length is invalid, so that the following messages cannot be located.
 pub fn cut(mut body: Bytes) -> Result<Vec<Bytes>, MessageError> {
-    // RocketMQ's brokers send so many at once.
+    // RocketMQ brokers send 32 messages per response.
     let mut messages = Vec::with_capacity(32);
     while !body.is_empty() {
         let total = Reader(&body).u32("size")? as usize;
@@ -352,7 +352,7 @@ pub fn cut(mut body: Bytes) -> Result<Vec<Bytes>, MessageError> {
     Ok(messages)
 }
 
-/// The messages of a pull's body, up to the first that is none.
+/// Iterates over the messages in the body of a pull response, stopping after the first error.
 pub fn messages(mut body: &[u8]) -> impl Iterator<Item = Result<Message<'_>, MessageError>> {
     std::iter::from_fn(move || {
         if body.is_empty() {
@@ -374,7 +374,7 @@ fn put_host(host: &SocketAddr, out: &mut BytesMut) {
     out.put_u32(host.port().into());
 }
 
-/// What is left of a message.
+/// Cursor over the remaining bytes of a message.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -396,7 +396,7 @@ impl<'a> Reader<'a> {
         self.take(what).map(i64::from_be_bytes)
     }
 
-    /// So many bytes; a negative length is one that is wrong.
+    /// Reads `length` bytes. A negative length is an error.
     pub(super) fn bytes(&mut self, length: i32, what: &'static str) -> Result<&'a [u8], MessageError> {
         let length = usize::try_from(length).map_err(|_negative| MessageError::Cut(what))?;
         let (taken, rest) = self.0.split_at_checked(length).ok_or(MessageError::Cut(what))?;

@@ -1,26 +1,26 @@
-//! The properties of a message, in one text: `name 0x01 value 0x02 name 0x01 value 0x02 …`
+//! Message properties, encoded as one string: `name 0x01 value 0x02 name 0x01 value 0x02 …`
 //!
-//! Source: RocketMQ `MessageDecoder.string2messageProperties`, whose reading is repeated here exactly: what
-//! it drops, clients do not see either.
+//! Source: RocketMQ `MessageDecoder.string2messageProperties`. Its parsing is reproduced exactly, so weir
+//! ignores the same malformed pairs as clients do.
 
-/// Between a name and its value.
+/// Separator between a name and its value.
 pub const NAME_END: char = '\u{1}';
 
-/// Between a value and the next name.
+/// Separator between a value and the next name.
 pub const VALUE_END: char = '\u{2}';
 
-/// The most that the properties of a message may take, in bytes.
+/// Maximum size of a message's properties in bytes.
 pub const MAX_PROPERTIES: usize = i16::MAX as usize;
 
-/// The property that holds the one tag of a message.
+/// The message's tag.
 pub const TAGS: &str = "TAGS";
-/// The keys of a message, with blanks between.
+/// The message's keys, separated by spaces.
 pub const KEYS: &str = "KEYS";
-/// The id that its producer gave a message.
+/// The producer-assigned message ID.
 pub const UNIQUE_KEY: &str = "UNIQ_KEY";
-/// The level of delay that a message is sent with.
+/// The message's delay level.
 pub const DELAY: &str = "DELAY";
-/// Of a message whose sender waits for a reply: its client.
+/// The client that waits for the reply to a request message.
 pub const REPLY_TO: &str = "REPLY_TO_CLIENT";
 /// `true` on the half message of a transaction.
 pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
@@ -28,22 +28,22 @@ pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
 pub const REGION: &str = "MSG_REGION";
 /// Whether consumers may trace a message.
 pub const TRACE_ON: &str = "TRACE_ON";
-/// Of a message that comes again: the topic that it was sent to.
+/// The original topic of a retried message.
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
-/// Of a message that comes again: the id that it had first.
+/// The original ID of a retried message.
 pub const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
-/// Of a message that waits: the topic that it is for.
+/// The destination topic of a delayed message.
 pub const REAL_TOPIC: &str = "REAL_TOPIC";
-/// Of a message that waits: the queue that it is for.
+/// The destination queue of a delayed message.
 pub const REAL_QUEUE_ID: &str = "REAL_QID";
 
-/// The pairs of a text, in order. What is not a pair is passed over: a name without a value, a value that is
-/// empty, a value with [`NAME_END`] in it.
+/// Iterates over the name-value pairs in order. Skips malformed pairs: a name without a value, an empty
+/// value, or a value that contains [`NAME_END`].
 pub fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
     pieces(text).filter_map(pair)
 }
 
-/// What stands between the ends of values. Filters look at each message so, and `str::split` showed in their profile.
+/// Splits at [`VALUE_END`]. Filters do this for every message, and `str::split` is measurably slower.
 fn pieces(text: &str) -> impl Iterator<Item = &str> {
     let mut start = 0;
     memchr::memchr_iter(VALUE_END as u8, text.as_bytes()).chain([text.len()]).map(move |end| {
@@ -53,7 +53,8 @@ fn pieces(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// One pair. Java's `split` leaves out empty pieces at the end: `a 1 0x01` is a pair, too.
+/// Parses one pair. Like Java's `split`, ignores trailing empty parts, so a value may be followed by further
+/// [`NAME_END`]s.
 fn pair(piece: &str) -> Option<(&str, &str)> {
     let end = memchr::memchr(NAME_END as u8, piece.as_bytes())?;
     let (name, mut value) = (&piece[..end], &piece[end + 1..]);
@@ -63,9 +64,10 @@ fn pair(piece: &str) -> Option<(&str, &str)> {
     (!value.is_empty() && !value.contains(NAME_END)).then_some((name, value))
 }
 
-/// The value of a property; of two with one name that of the last.
+/// Returns the value of a property. If the name occurs twice, the last value applies.
 ///
-/// Filters ask this of each message: it is looked for from the end, and nearly every other name is told apart by its length.
+/// Filters call this for every message, so it searches from the end and rules out most other names by their
+/// length.
 pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let text = text.strip_suffix(VALUE_END).unwrap_or(text);
     let (bytes, mut end) = (text.as_bytes(), text.len());
@@ -74,7 +76,7 @@ pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
         let piece = &bytes[start..end];
         if piece.get(name.len()) == Some(&(NAME_END as u8)) && piece.starts_with(name.as_bytes()) {
             let value = &text[start + name.len() + 1..end];
-            // Values are short, and few have a name's end in them.
+            // Values are short and rarely contain `NAME_END`.
             if !value.is_empty() && !value.bytes().any(|byte| byte == NAME_END as u8) {
                 return Some(value);
             }
@@ -88,7 +90,7 @@ pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     }
 }
 
-/// Adds a pair to a text.
+/// Appends a property.
 pub fn push(text: &mut String, name: &str, value: &str) {
     if !text.is_empty() && !text.ends_with(VALUE_END) {
         text.push(VALUE_END);
@@ -99,7 +101,7 @@ pub fn push(text: &mut String, name: &str, value: &str) {
     text.push(VALUE_END);
 }
 
-/// The text without the properties of a name.
+/// Returns the properties without those of this name.
 pub fn without(text: &str, name: &str) -> String {
     let mut rest = String::with_capacity(text.len());
     pairs(text).filter(|(own, _)| *own != name).for_each(|(own, value)| push(&mut rest, own, value));
@@ -119,12 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn pairs_are_read_as_java_reads_them() {
+    fn pairs_are_parsed_as_in_java() {
         check("", &[]);
         check("a\u{1}1\u{2}", &[("a", "1")]);
         check("a\u{1}1", &[("a", "1")]);
         check("a\u{1}1\u{2}b\u{1}\u{2}c\u{1}x\u{1}y\u{2}d\u{2}e\u{1}6", &[("a", "1"), ("e", "6")]);
-        // Ends that are empty are not counted, beginnings are.
+        // Trailing empty parts are ignored, but leading ones count.
         check("a\u{1}1\u{1}\u{1}\u{2}", &[("a", "1")]);
         check("\u{1}1\u{2}", &[("", "1")]);
         check("\u{1}\u{1}\u{2}", &[]);
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn properties_round_trip() {
         let mut text = String::new();
         push(&mut text, "KEYS", "b0");
         push(&mut text, "TAGS", "中文");
@@ -144,11 +146,11 @@ mod tests {
         assert_eq!(without(&open, "a"), "b\u{1}2\u{2}");
         assert_eq!(get("a\u{1}1\u{2}a\u{1}2\u{2}", "a"), Some("2"));
         assert_eq!(get("a\u{1}1\u{2}", "A"), None);
-        assert_eq!(get("a\u{1}1\u{2}a\u{1}\u{2}b\u{1}2", "a"), Some("1"), "the other one is no pair");
+        assert_eq!(get("a\u{1}1\u{2}a\u{1}\u{2}b\u{1}2", "a"), Some("1"), "the second occurrence is malformed");
     }
 
     #[test]
-    fn fuzz_any_text_is_pairs_that_come_back() {
+    fn fuzz_parsed_pairs_round_trip() {
         let seeds = ["a\u{1}1\u{2}b\u{1}\u{2}c\u{1}x\u{1}y\u{2}", "\u{1}中\u{2}d\u{1}\u{1}", "e\u{1}6"];
         fuzz(&seeds.map(|seed| seed.as_bytes().to_vec()), |bytes, _| {
             let text = String::from_utf8_lossy(bytes);

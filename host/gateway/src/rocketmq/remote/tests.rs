@@ -60,10 +60,10 @@ async fn requests(socket: &mut TcpStream, n: usize) -> Vec<Frame> {
 async fn routes_responses_to_callers_and_forwards_other_frames() {
     let said = request(7);
     let (remote, mut reading) = connected(|mut socket| async move {
-        let asked = requests(&mut socket, 2).await;
+        let received = requests(&mut socket, 2).await;
         // Send a server-initiated request first, then the responses in reverse order.
         socket.write_all(&bytes(&request(7))).await.unwrap();
-        for request in asked.iter().rev() {
+        for request in received.iter().rev() {
             let response = request.response(weir_wire::rocketmq::ResponseCode::Success, None);
             // Each response exceeds the memory budget, so only one is held at a time.
             let response = Frame { body: vec![0; 64 << 10].into(), ..response };

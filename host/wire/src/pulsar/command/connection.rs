@@ -1,8 +1,8 @@
-//! Connection: handshake, authentication, liveness, and the two general answers.
+//! Connection commands: handshake, authentication, keep-alive, and the generic success and error responses.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use prost::Message;
 
 use super::{AuthMethod, Schema, ServerError};
 
-/// The first command of a connection, client to server.
+/// The first command of a connection, from client to server.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandConnect {
     #[prost(string, required, tag = "1")]
@@ -19,7 +19,7 @@ pub struct CommandConnect {
     pub auth_method: Option<i32>,
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub auth_data: Option<Bytes>,
-    /// What the client speaks; the server answers the lower of both.
+    /// The client's protocol version. The server responds with the lower of this and its own.
     #[prost(int32, optional, tag = "4")]
     pub protocol_version: Option<i32>,
     #[prost(string, optional, tag = "5")]
@@ -38,7 +38,8 @@ pub struct CommandConnect {
     pub proxy_version: Option<String>,
 }
 
-/// The answer to [`CommandConnect`]. `max_message_size` is the largest payload with metadata, in bytes.
+/// The response to [`CommandConnect`]. `max_message_size` is the maximum size in bytes of a payload with its
+/// metadata.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandConnected {
     #[prost(string, required, tag = "1")]
@@ -51,7 +52,7 @@ pub struct CommandConnected {
     pub feature_flags: Option<FeatureFlags>,
 }
 
-/// What a side can do beyond its protocol version. Absent means false.
+/// Capabilities beyond the protocol version. An absent flag means false.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct FeatureFlags {
     #[prost(bool, optional, tag = "1")]
@@ -74,7 +75,7 @@ pub struct FeatureFlags {
     pub supports_tc_metadata_discovery: Option<bool>,
 }
 
-/// The server asks for (more) credentials.
+/// A request from the server for credentials, or for more of them.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandAuthChallenge {
     #[prost(string, optional, tag = "1")]
@@ -85,7 +86,7 @@ pub struct CommandAuthChallenge {
     pub protocol_version: Option<i32>,
 }
 
-/// The answer to [`CommandAuthChallenge`].
+/// The response to [`CommandAuthChallenge`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandAuthResponse {
     #[prost(string, optional, tag = "1")]
@@ -96,7 +97,7 @@ pub struct CommandAuthResponse {
     pub protocol_version: Option<i32>,
 }
 
-/// Credentials, opaque to all but the named method.
+/// Credentials that only the named authentication method can interpret.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct AuthData {
     #[prost(string, optional, tag = "1")]
@@ -105,15 +106,16 @@ pub struct AuthData {
     pub auth_data: Option<Bytes>,
 }
 
-/// Are you there? Answered at once with [`CommandPong`].
+/// A keep-alive probe, answered immediately with [`CommandPong`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandPing {}
 
-/// The answer to [`CommandPing`].
+/// The response to [`CommandPing`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandPong {}
 
-/// A request has failed. With [`NO_REQUEST`](crate::pulsar::NO_REQUEST) as id it concerns the connection.
+/// The response to a failed request. With [`NO_REQUEST`](crate::pulsar::NO_REQUEST) as its ID, it applies to
+/// the connection.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandError {
     #[prost(uint64, required, tag = "1")]
@@ -124,7 +126,7 @@ pub struct CommandError {
     pub message: String,
 }
 
-/// A request that asks for nothing has been done.
+/// The response to a successful request that returns no data.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandSuccess {
     #[prost(uint64, required, tag = "1")]

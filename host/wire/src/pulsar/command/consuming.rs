@@ -1,8 +1,8 @@
-//! Consuming.
+//! Consumer commands.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use prost::Message;
@@ -12,7 +12,7 @@ use super::{
     SubType, ValidationError,
 };
 
-/// Makes a consumer.
+/// A request to create a consumer.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandSubscribe {
     #[prost(string, required, tag = "1")]
@@ -33,7 +33,7 @@ pub struct CommandSubscribe {
     pub durable: Option<bool>,
     #[prost(message, optional, tag = "9")]
     pub start_message_id: Option<MessageIdData>,
-    /// What the client says of itself: the consumer's properties.
+    /// The consumer's properties.
     #[prost(message, repeated, tag = "10")]
     pub metadata: Vec<KeyValue>,
     #[prost(bool, optional, tag = "11")]
@@ -44,7 +44,7 @@ pub struct CommandSubscribe {
     pub initial_position: Option<i32>,
     #[prost(bool, optional, tag = "14")]
     pub replicate_subscription_state: Option<bool>,
-    /// False: a topic that is not there must not be made, or deleted ones come back.
+    /// If false, a missing topic must not be created. Otherwise a consumer can recreate a deleted topic.
     #[prost(bool, optional, tag = "15", default = "true")]
     pub force_topic_creation: Option<bool>,
     #[prost(uint64, optional, tag = "16")]
@@ -58,7 +58,7 @@ pub struct CommandSubscribe {
     pub consumer_epoch: Option<u64>,
 }
 
-/// How a key-shared subscription shares its keys.
+/// The key distribution of a Key_Shared subscription.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct KeySharedMeta {
     #[prost(enumeration = "KeySharedMode", required, tag = "1")]
@@ -71,7 +71,7 @@ pub struct KeySharedMeta {
     pub entry_bucket_dispatch: Option<bool>,
 }
 
-/// A range of hashes, both ends in it.
+/// An inclusive range of key hashes.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct IntRange {
     #[prost(int32, required, tag = "1")]
@@ -80,7 +80,7 @@ pub struct IntRange {
     pub end: i32,
 }
 
-/// The consumer takes this many messages more. A batch costs as many permits as it has messages.
+/// Permits for this many more messages. A batch costs one permit per message.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandFlow {
     #[prost(uint64, required, tag = "1")]
@@ -89,7 +89,7 @@ pub struct CommandFlow {
     pub message_permits: u32,
 }
 
-/// An entry follows. In `ack_set` a set bit means a message that is still to be acknowledged.
+/// A delivery, followed by its entry. A set bit in `ack_set` marks an unacknowledged message.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandMessage {
     #[prost(uint64, required, tag = "1")]
@@ -104,7 +104,7 @@ pub struct CommandMessage {
     pub consumer_epoch: Option<u64>,
 }
 
-/// Acknowledges. Answered only if it has a `request_id`, and then always.
+/// An acknowledgement. It gets a response if and only if it has a `request_id`.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandAck {
     #[prost(uint64, required, tag = "1")]
@@ -125,7 +125,7 @@ pub struct CommandAck {
     pub request_id: Option<u64>,
 }
 
-/// The answer to [`CommandAck`].
+/// The response to [`CommandAck`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandAckResponse {
     #[prost(uint64, required, tag = "1")]
@@ -142,7 +142,7 @@ pub struct CommandAckResponse {
     pub request_id: Option<u64>,
 }
 
-/// Asks for entries again; for all that are not acknowledged if it names none.
+/// A request to redeliver the listed entries, or all unacknowledged entries if none is listed.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandRedeliverUnacknowledgedMessages {
     #[prost(uint64, required, tag = "1")]
@@ -153,7 +153,7 @@ pub struct CommandRedeliverUnacknowledgedMessages {
     pub consumer_epoch: Option<u64>,
 }
 
-/// Deletes the consumer's subscription.
+/// A request to delete the consumer's subscription.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandUnsubscribe {
     #[prost(uint64, required, tag = "1")]
@@ -164,7 +164,7 @@ pub struct CommandUnsubscribe {
     pub force: Option<bool>,
 }
 
-/// Moves the subscription to a position or a publish time (milliseconds since 1970).
+/// A request to move the subscription to a position or a publish time (milliseconds since the Unix epoch).
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandSeek {
     #[prost(uint64, required, tag = "1")]
@@ -177,21 +177,22 @@ pub struct CommandSeek {
     pub message_publish_time: Option<u64>,
 }
 
-/// Closes a consumer; from a server, with [`NO_REQUEST`](crate::pulsar::NO_REQUEST), it asks the client to reconnect.
+/// A request to close a consumer. From a server, with [`NO_REQUEST`](crate::pulsar::NO_REQUEST), it tells the
+/// client to reconnect.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandCloseConsumer {
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
-    /// Where to reconnect, if the server knows.
+    /// The broker to reconnect to, if the server knows it.
     #[prost(string, optional, tag = "3")]
     pub assigned_broker_service_url: Option<String>,
     #[prost(string, optional, tag = "4")]
     pub assigned_broker_service_url_tls: Option<String>,
 }
 
-/// Which is the last message of the consumer's topic?
+/// A request for the ID of the last message of the consumer's topic.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetLastMessageId {
     #[prost(uint64, required, tag = "1")]
@@ -200,7 +201,7 @@ pub struct CommandGetLastMessageId {
     pub request_id: u64,
 }
 
-/// The answer to [`CommandGetLastMessageId`].
+/// The response to [`CommandGetLastMessageId`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetLastMessageIdResponse {
     #[prost(message, required, tag = "1")]
@@ -211,7 +212,7 @@ pub struct CommandGetLastMessageIdResponse {
     pub consumer_mark_delete_position: Option<MessageIdData>,
 }
 
-/// On a failover subscription: this consumer is, or is no longer, the active one.
+/// A notification that a Failover consumer has become active or inactive.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandActiveConsumerChange {
     #[prost(uint64, required, tag = "1")]
@@ -220,14 +221,14 @@ pub struct CommandActiveConsumerChange {
     pub is_active: Option<bool>,
 }
 
-/// The topic is terminated, and this consumer has seen all of it.
+/// A notification that the topic is terminated and the consumer has received all its messages.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandReachedEndOfTopic {
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
 }
 
-/// How is the consumer doing?
+/// A request for a consumer's statistics.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandConsumerStats {
     #[prost(uint64, required, tag = "1")]
@@ -236,7 +237,7 @@ pub struct CommandConsumerStats {
     pub consumer_id: u64,
 }
 
-/// The answer to [`CommandConsumerStats`].
+/// The response to [`CommandConsumerStats`].
 #[derive(Clone, PartialEq, Message)]
 pub struct CommandConsumerStatsResponse {
     #[prost(uint64, required, tag = "1")]

@@ -1,15 +1,15 @@
-//! What commands and metadata are made of.
+//! Data types shared by commands and metadata.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use bytes::{Buf, BufMut};
 use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
-/// Where a message lies. `-1` as ledger or entry arrives as `u64::MAX`.
+/// A message ID. A ledger or entry ID of `-1` is decoded as `u64::MAX`.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct MessageIdData {
     #[prost(uint64, required, tag = "1")]
@@ -20,7 +20,8 @@ pub struct MessageIdData {
     pub partition: Option<i32>,
     #[prost(int32, optional, tag = "4", default = "-1")]
     pub batch_index: Option<i32>,
-    /// Words of a bit set, lowest first: a set bit is a message not acknowledged. See [`ack_set`](crate::pulsar::ack_set).
+    /// Words of a bit set, lowest first, in which a set bit marks an unacknowledged message. See
+    /// [`ack_set`](crate::pulsar::ack_set).
     #[prost(int64, repeated, packed = "false", tag = "5")]
     pub ack_set: Vec<i64>,
     #[prost(int32, optional, tag = "6")]
@@ -29,7 +30,8 @@ pub struct MessageIdData {
     pub first_chunk_message_id: Option<Box<MessageIdData>>,
 }
 
-/// A property. Clients built on the C++ one send any bytes as name or value; invalid UTF-8 is decoded as U+FFFD.
+/// A property. Clients built on the C++ client may send arbitrary bytes as name or value; invalid UTF-8 is
+/// decoded as U+FFFD.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyValue {
     pub key: String,
@@ -70,7 +72,7 @@ impl Message for KeyValue {
     }
 }
 
-/// A counted property.
+/// A property with an integer value.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct KeyLongValue {
     #[prost(string, required, tag = "1")]

@@ -1,10 +1,10 @@
-//! The numbers that commands carry, by name.
+//! Enumerations used in commands.
 
-#![expect(missing_docs, reason = "the values are Pulsar's own names, from PulsarApi.proto")]
+#![expect(missing_docs, reason = "variant names follow PulsarApi.proto")]
 
 use prost::Enumeration;
 
-/// Why a request failed. Which one stands for which failure is the server's business.
+/// The error code of a failed request. The server decides which code to use for which failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum ServerError {
@@ -36,7 +36,7 @@ pub enum ServerError {
     ProducerFenced = 25,
 }
 
-/// How consumers share a subscription.
+/// The subscription type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum SubType {
@@ -46,7 +46,7 @@ pub enum SubType {
     KeyShared = 3,
 }
 
-/// Where a new subscription begins.
+/// The start position of a new subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum InitialPosition {
@@ -54,7 +54,7 @@ pub enum InitialPosition {
     Earliest = 1,
 }
 
-/// Which topics a listing holds.
+/// The topic domains that a listing includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum TopicsMode {
@@ -63,7 +63,7 @@ pub enum TopicsMode {
     All = 2,
 }
 
-/// What a lookup answers. Zero is not `Connect`.
+/// The result of a lookup. Note that zero is `Redirect`, not `Connect`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum LookupType {
@@ -72,7 +72,7 @@ pub enum LookupType {
     Failed = 2,
 }
 
-/// What a question for partitions answers; its numbers are not those of [`LookupType`].
+/// The result of a partition metadata request. Its values differ from those of [`LookupType`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum MetadataLookupType {
@@ -80,7 +80,7 @@ pub enum MetadataLookupType {
     Failed = 1,
 }
 
-/// What an acknowledgement covers.
+/// The type of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum AckType {
@@ -88,7 +88,7 @@ pub enum AckType {
     Cumulative = 1,
 }
 
-/// Why a client acknowledges what it could not read.
+/// The reason why a client acknowledges a message that it could not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum ValidationError {
@@ -99,7 +99,7 @@ pub enum ValidationError {
     DecryptionError = 4,
 }
 
-/// How a payload is compressed.
+/// The compression codec of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum CompressionType {
@@ -110,7 +110,7 @@ pub enum CompressionType {
     Snappy = 4,
 }
 
-/// Who may produce beside a producer.
+/// The access mode of a producer, which decides whether other producers may share the topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum ProducerAccessMode {
@@ -120,7 +120,7 @@ pub enum ProducerAccessMode {
     ExclusiveWithFencing = 3,
 }
 
-/// Who chooses the ranges of a key-shared subscription.
+/// Whether the broker or the consumers assign the hash ranges of a Key_Shared subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum KeySharedMode {
@@ -128,7 +128,7 @@ pub enum KeySharedMode {
     Sticky = 1,
 }
 
-/// What kind of schema it is.
+/// The type of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum SchemaType {
@@ -157,7 +157,7 @@ pub enum SchemaType {
     External = 22,
 }
 
-/// What has moved.
+/// The kind of resource that a topic migration applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum ResourceType {
@@ -165,7 +165,7 @@ pub enum ResourceType {
     Consumer = 1,
 }
 
-/// How clients used to name their authentication; they send its name now.
+/// The legacy authentication method ID. Current clients send the method's name instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum AuthMethod {

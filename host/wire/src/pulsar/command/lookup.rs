@@ -1,15 +1,15 @@
-//! Where topics are, and which there are.
+//! Topic lookup, listing and watch commands.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use prost::Message;
 
 use super::{KeyValue, LookupType, MetadataLookupType, ResourceType, ServerError, TopicsMode};
 
-/// How many partitions has this topic?
+/// A request for a topic's number of partitions.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandPartitionedTopicMetadata {
     #[prost(string, required, tag = "1")]
@@ -26,8 +26,8 @@ pub struct CommandPartitionedTopicMetadata {
     pub metadata_auto_creation_enabled: Option<bool>,
 }
 
-/// The answer to [`CommandPartitionedTopicMetadata`]. Both `response` and `partitions` must be present,
-/// though `Success` and "not partitioned" are zeros: clients take an absent field for a failure.
+/// The response to [`CommandPartitionedTopicMetadata`]. Both `response` and `partitions` must be present,
+/// although `Success` and "not partitioned" are zero: clients treat an absent field as a failure.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandPartitionedTopicMetadataResponse {
     #[prost(uint32, optional, tag = "1")]
@@ -42,7 +42,7 @@ pub struct CommandPartitionedTopicMetadataResponse {
     pub message: Option<String>,
 }
 
-/// Which broker serves this topic?
+/// A request for the broker that serves a topic.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandLookupTopic {
     #[prost(string, required, tag = "1")]
@@ -63,8 +63,8 @@ pub struct CommandLookupTopic {
     pub properties: Vec<KeyValue>,
 }
 
-/// The answer to [`CommandLookupTopic`]. `response` must be present, though `Redirect` is zero: clients take
-/// an absent field for a failure, and one of them dies of it.
+/// The response to [`CommandLookupTopic`]. `response` must be present, although `Redirect` is zero: clients
+/// treat an absent field as a failure, and one of them crashes.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandLookupTopicResponse {
     #[prost(string, optional, tag = "1")]
@@ -85,7 +85,7 @@ pub struct CommandLookupTopicResponse {
     pub proxy_through_service_url: Option<bool>,
 }
 
-/// Which topics has this namespace? `properties` are PIP-452's.
+/// A request for the topics of a namespace. `properties` is defined by PIP-452.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetTopicsOfNamespace {
     #[prost(uint64, required, tag = "1")]
@@ -102,24 +102,25 @@ pub struct CommandGetTopicsOfNamespace {
     pub properties: Vec<KeyValue>,
 }
 
-/// The answer to [`CommandGetTopicsOfNamespace`]. Empty `topics` with `changed` mean that there are none.
+/// The response to [`CommandGetTopicsOfNamespace`]. If `changed` is set, an empty `topics` means that there
+/// are none.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetTopicsOfNamespaceResponse {
     #[prost(uint64, required, tag = "1")]
     pub request_id: u64,
     #[prost(string, repeated, tag = "2")]
     pub topics: Vec<String>,
-    /// A promise that the pattern has been applied exactly: clients do not check.
+    /// Whether the server has applied the pattern exactly. Clients do not verify this.
     #[prost(bool, optional, tag = "3")]
     pub filtered: Option<bool>,
     #[prost(string, optional, tag = "4")]
     pub topics_hash: Option<String>,
-    /// False only if the client sent an equal hash; `topics` is empty then.
+    /// False only if the client sent a matching hash, in which case `topics` is empty.
     #[prost(bool, optional, tag = "5", default = "true")]
     pub changed: Option<bool>,
 }
 
-/// Tells the client of topics that come and go (PIP-145).
+/// A request to be notified of created and deleted topics (PIP-145).
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandWatchTopicList {
     #[prost(uint64, required, tag = "1")]
@@ -134,7 +135,7 @@ pub struct CommandWatchTopicList {
     pub topics_hash: Option<String>,
 }
 
-/// The answer to [`CommandWatchTopicList`].
+/// The response to [`CommandWatchTopicList`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandWatchTopicListSuccess {
     #[prost(uint64, required, tag = "1")]
@@ -147,7 +148,7 @@ pub struct CommandWatchTopicListSuccess {
     pub topics_hash: String,
 }
 
-/// What has changed since the last answer or update.
+/// The changes to a watched topic list since the last response or update.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandWatchTopicUpdate {
     #[prost(uint64, required, tag = "1")]
@@ -160,7 +161,7 @@ pub struct CommandWatchTopicUpdate {
     pub topics_hash: String,
 }
 
-/// Ends a watch.
+/// A request to close a watch.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandWatchTopicListClose {
     #[prost(uint64, required, tag = "1")]
@@ -169,7 +170,7 @@ pub struct CommandWatchTopicListClose {
     pub watcher_id: u64,
 }
 
-/// The topic has moved to another cluster.
+/// A notification that the topic has migrated to another cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandTopicMigrated {
     #[prost(uint64, required, tag = "1")]

@@ -1,8 +1,8 @@
-//! Producing.
+//! Producer commands.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use prost::Message;
 
 use super::{KeyValue, MessageIdData, ProducerAccessMode, Schema, ServerError};
 
-/// Makes a producer. Without `producer_name` the server invents one.
+/// A request to create a producer. Without `producer_name`, the server generates a name.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandProducer {
     #[prost(string, required, tag = "1")]
@@ -41,7 +41,7 @@ pub struct CommandProducer {
     pub initial_subscription_name: Option<String>,
 }
 
-/// The answer to [`CommandProducer`].
+/// The response to [`CommandProducer`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandProducerSuccess {
     #[prost(uint64, required, tag = "1")]
@@ -58,14 +58,14 @@ pub struct CommandProducerSuccess {
     pub producer_ready: Option<bool>,
 }
 
-/// An entry follows. The producer knows it again by `sequence_id`.
+/// A publish request, followed by its entry. The producer matches the receipt by `sequence_id`.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandSend {
     #[prost(uint64, required, tag = "1")]
     pub producer_id: u64,
     #[prost(uint64, required, tag = "2")]
     pub sequence_id: u64,
-    /// For counting only: what is stored is said by the metadata.
+    /// Used only for statistics. The entry's metadata determines what is stored.
     #[prost(int32, optional, tag = "3", default = "1")]
     pub num_messages: Option<i32>,
     #[prost(uint64, optional, tag = "4")]
@@ -82,7 +82,7 @@ pub struct CommandSend {
     pub message_id: Option<MessageIdData>,
 }
 
-/// The entry is durable. Receipts come in the order of the entries.
+/// The receipt for a durable entry. Receipts are sent in publish order.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandSendReceipt {
     #[prost(uint64, required, tag = "1")]
@@ -95,7 +95,7 @@ pub struct CommandSendReceipt {
     pub highest_sequence_id: Option<u64>,
 }
 
-/// The entry was not taken.
+/// The response to an entry that was not stored.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandSendError {
     #[prost(uint64, required, tag = "1")]
@@ -108,14 +108,15 @@ pub struct CommandSendError {
     pub message: String,
 }
 
-/// Closes a producer; from a server, with [`NO_REQUEST`](crate::pulsar::NO_REQUEST), it asks the client to reconnect.
+/// A request to close a producer. From a server, with [`NO_REQUEST`](crate::pulsar::NO_REQUEST), it tells the
+/// client to reconnect.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandCloseProducer {
     #[prost(uint64, required, tag = "1")]
     pub producer_id: u64,
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
-    /// Where to reconnect, if the server knows.
+    /// The broker to reconnect to, if the server knows it.
     #[prost(string, optional, tag = "3")]
     pub assigned_broker_service_url: Option<String>,
     #[prost(string, optional, tag = "4")]

@@ -1,8 +1,8 @@
-//! Schemas, which are opaque here.
+//! Schema commands. This crate does not interpret schemas.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use prost::Message;
 
 use super::{KeyValue, SchemaType, ServerError};
 
-/// The schema of a topic's messages, opaque here.
+/// The schema of a topic's messages.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Schema {
     #[prost(string, required, tag = "1")]
@@ -23,7 +23,7 @@ pub struct Schema {
     pub properties: Vec<KeyValue>,
 }
 
-/// Which schema has this topic, at this version?
+/// A request for a version of a topic's schema.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetSchema {
     #[prost(uint64, required, tag = "1")]
@@ -34,7 +34,7 @@ pub struct CommandGetSchema {
     pub schema_version: Option<Bytes>,
 }
 
-/// The answer to [`CommandGetSchema`].
+/// The response to [`CommandGetSchema`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetSchemaResponse {
     #[prost(uint64, required, tag = "1")]
@@ -49,7 +49,7 @@ pub struct CommandGetSchemaResponse {
     pub schema_version: Option<Bytes>,
 }
 
-/// Which version has this schema? It is added if it is new.
+/// A request for the version of a schema, which adds the schema if it is new.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetOrCreateSchema {
     #[prost(uint64, required, tag = "1")]
@@ -62,7 +62,7 @@ pub struct CommandGetOrCreateSchema {
     pub producer_name: Option<String>,
 }
 
-/// The answer to [`CommandGetOrCreateSchema`].
+/// The response to [`CommandGetOrCreateSchema`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandGetOrCreateSchemaResponse {
     #[prost(uint64, required, tag = "1")]

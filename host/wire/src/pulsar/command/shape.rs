@@ -1,25 +1,26 @@
-//! Which fields a message must have.
+//! Validation of required fields and enum values in protobuf messages.
 //!
-//! prost takes a missing required field for zero and an unknown value of an enumeration for the first
-//! one; in a command of a peer both are faults: a subscription of an unknown type is not an exclusive
-//! one. So a command is walked before it is decoded. The walk allocates nothing, and counts what the
+//! prost decodes a missing required field as zero and an unknown enum value as the first variant. In a peer's
+//! command both are errors: a subscription of an unknown type must not become an Exclusive one. Each command
+//! is therefore validated before it is decoded. Validation allocates nothing, and counts the fields that
 //! decoding would allocate.
 
 use crate::pulsar::fields::{Value, fields};
 use crate::pulsar::frame::DecodeError;
 
-/// What is required of a message.
+/// The validation rules for a message type.
 pub(crate) struct Shape {
     name: &'static str,
-    /// Number and name of required fields.
+    /// The number and name of each required field.
     required: &'static [(u32, &'static str)],
-    /// The messages within it of which something is required.
+    /// The nested messages that have rules of their own.
     nested: &'static [(u32, &'static Shape)],
-    /// Enumerations that decide what a command does, with their highest value.
+    /// The enum fields that affect the command's behaviour, with their maximum value.
     enums: &'static [(u32, u64)],
 }
 
-/// How deep messages may lie in each other: a chunk's first id, within an id, within a command.
+/// Maximum nesting depth of messages. An example of nesting is a first-chunk ID within a message ID within a
+/// command.
 const MAX_DEPTH: usize = 8;
 
 impl Shape {
@@ -37,11 +38,11 @@ impl Shape {
         self
     }
 
-    /// Checks a message, and takes its fields off `budget`.
+    /// Validates a message and subtracts its number of fields from `budget`.
     ///
     /// # Errors
-    /// When a required field is missing, an enumeration's value unknown, the bytes are no message, or it
-    /// has more fields than the budget.
+    /// When a required field is missing, an enum value is unknown, the bytes are not a valid message, or the
+    /// budget is exceeded.
     pub(crate) fn check(&self, message: &[u8], budget: &mut usize) -> Result<(), DecodeError> {
         self.check_at(message, budget, 0)
     }
@@ -85,7 +86,7 @@ impl Shape {
     }
 }
 
-/// The shape of a command by its number; `None` where nothing is required (PING, for one).
+/// Returns the rules for a command type number, or `None` if it has no required fields, like PING.
 pub(super) fn of_command(number: i32) -> Option<&'static Shape> {
     Some(match number {
         2 => &COMMAND_CONNECT,
@@ -123,7 +124,7 @@ pub(super) fn of_command(number: i32) -> Option<&'static Shape> {
         38 => &COMMAND_ACK_RESPONSE,
         39 => &COMMAND_GET_OR_CREATE_SCHEMA,
         40 => &COMMAND_GET_OR_CREATE_SCHEMA_RESPONSE,
-        // Nothing else that they require is read.
+        // The other required fields of these commands are never read.
         50..=61 => &OF_A_TRANSACTION,
         62 => &COMMAND_TC_CLIENT_CONNECT_REQUEST,
         63 => &COMMAND_TC_CLIENT_CONNECT_RESPONSE,
@@ -164,7 +165,7 @@ static COMMAND_WATCH_TOPIC_LIST_CLOSE: Shape =
     Shape::new("CommandWatchTopicListClose", &[(1, "request_id"), (2, "watcher_id")]);
 static COMMAND_TOPIC_MIGRATED: Shape =
     Shape::new("CommandTopicMigrated", &[(1, "resource_id"), (2, "resource_type")]).enums(&[(2, 1)]);
-static OF_A_TRANSACTION: Shape = Shape::new("a command of a transaction", &[(1, "request_id")]);
+static OF_A_TRANSACTION: Shape = Shape::new("a transaction command", &[(1, "request_id")]);
 static COMMAND_TC_CLIENT_CONNECT_REQUEST: Shape =
     Shape::new("CommandTcClientConnectRequest", &[(1, "request_id"), (2, "tc_id")]);
 static COMMAND_TC_CLIENT_CONNECT_RESPONSE: Shape =

@@ -1,16 +1,16 @@
-//! Transactions, as far as a server without them needs to know: which request it is, and the answer that its client
-//! waits for. What else a request says is passed over.
+//! Transaction commands, reduced to what a server without transactions needs in order to reject them: the
+//! request ID and the expected response type. Other request fields are ignored.
 
 #![expect(
     missing_docs,
-    reason = "fields have the names of PulsarApi.proto; what they do not say is said here"
+    reason = "field names follow PulsarApi.proto; only fields that need more explanation are documented"
 )]
 
 use prost::Message;
 
 use super::ServerError;
 
-/// Are you the coordinator with this number?
+/// A request to connect to the transaction coordinator with this ID.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandTcClientConnectRequest {
     #[prost(uint64, required, tag = "1")]
@@ -19,7 +19,7 @@ pub struct CommandTcClientConnectRequest {
     pub tc_id: u64,
 }
 
-/// The answer to [`CommandTcClientConnectRequest`].
+/// The response to [`CommandTcClientConnectRequest`].
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandTcClientConnectResponse {
     #[prost(uint64, required, tag = "1")]
@@ -30,14 +30,14 @@ pub struct CommandTcClientConnectResponse {
     pub message: Option<String>,
 }
 
-/// Begins a transaction.
+/// A request to begin a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandNewTxn {
     #[prost(uint64, required, tag = "1")]
     pub request_id: u64,
 }
 
-/// Requests about a transaction that has begun.
+/// Defines the requests that refer to an open transaction.
 macro_rules! requests {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
         $(#[$doc])*
@@ -54,20 +54,20 @@ macro_rules! requests {
 }
 
 requests! {
-    /// It will write to these topics.
+    /// A request to add topics that the transaction will write to.
     CommandAddPartitionToTxn
-    /// It will acknowledge for these subscriptions.
+    /// A request to add subscriptions that the transaction will acknowledge on.
     CommandAddSubscriptionToTxn
-    /// Commits or aborts it.
+    /// A request to commit or abort a transaction.
     CommandEndTxn
-    /// From a coordinator to the broker of a topic: it has ended.
+    /// A coordinator's notification to the broker of a topic that a transaction has ended.
     CommandEndTxnOnPartition
-    /// From a coordinator to the broker of a subscription: it has ended.
+    /// A coordinator's notification to the broker of a subscription that a transaction has ended.
     CommandEndTxnOnSubscription
 }
 
-/// Their answers, and that to [`CommandNewTxn`]. They differ in their numbers alone.
-macro_rules! answers {
+/// Defines the responses to these requests and to [`CommandNewTxn`]. They differ only in their type number.
+macro_rules! responses {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, Hash, Message)]
@@ -86,17 +86,17 @@ macro_rules! answers {
     )*};
 }
 
-answers! {
-    /// The answer to [`CommandNewTxn`].
+responses! {
+    /// The response to [`CommandNewTxn`].
     CommandNewTxnResponse
-    /// The answer to [`CommandAddPartitionToTxn`].
+    /// The response to [`CommandAddPartitionToTxn`].
     CommandAddPartitionToTxnResponse
-    /// The answer to [`CommandAddSubscriptionToTxn`].
+    /// The response to [`CommandAddSubscriptionToTxn`].
     CommandAddSubscriptionToTxnResponse
-    /// The answer to [`CommandEndTxn`].
+    /// The response to [`CommandEndTxn`].
     CommandEndTxnResponse
-    /// The answer to [`CommandEndTxnOnPartition`].
+    /// The response to [`CommandEndTxnOnPartition`].
     CommandEndTxnOnPartitionResponse
-    /// The answer to [`CommandEndTxnOnSubscription`].
+    /// The response to [`CommandEndTxnOnSubscription`].
     CommandEndTxnOnSubscriptionResponse
 }

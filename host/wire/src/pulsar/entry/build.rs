@@ -1,4 +1,4 @@
-//! Making entries: what a producer sends.
+//! Entry builders, which encode what a producer sends.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
@@ -8,12 +8,12 @@ use crate::pulsar::codec::{CodecError, compress};
 use crate::pulsar::command::CompressionType;
 use crate::pulsar::metadata::{MessageMetadata, SingleMessageMetadata};
 
-/// An entry of these metadata and this payload, as it is, with its checksum.
+/// Builds an entry with a checksum from this metadata and the unmodified payload.
 pub fn write(metadata: &MessageMetadata, payload: &[u8]) -> Bytes {
     frame(&metadata.encode_to_vec(), payload)
 }
 
-/// An entry of one message. Sets the compression and the size in `metadata`.
+/// Builds an entry with one message, setting the compression type and size in `metadata`.
 ///
 /// # Errors
 /// When the codec fails.
@@ -25,22 +25,22 @@ pub fn single(
     pack(&mut metadata, payload, compression).map(|packed| write(&metadata, &packed))
 }
 
-/// Collects the messages of a batch. Grows by what it is given: its owner says when it is full.
+/// Builder for a batch. It has no size limit: the caller decides when it is full.
 #[derive(Clone, Debug, Default)]
 pub struct BatchBuilder {
     body: BytesMut,
     len: i32,
-    /// Lowest and highest, of the messages that have one.
+    /// The lowest and highest sequence ID of the messages that have one.
     sequence_ids: Option<(u64, u64)>,
 }
 
 impl BatchBuilder {
-    /// A batch without messages.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Appends a message. Sets the size of its payload in `metadata`.
+    /// Appends a message, setting its payload size in `metadata`.
     pub fn push(&mut self, mut metadata: SingleMessageMetadata, payload: &[u8]) {
         metadata.payload_size = payload.len() as i32;
         let metadata_len = metadata.encoded_len();
@@ -55,28 +55,27 @@ impl BatchBuilder {
         }
     }
 
-    /// How many messages it has.
+    /// Returns the number of messages.
     pub fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether it has no message.
+    /// Returns whether the batch has no messages.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// How many bytes its messages take, before they are packed.
+    /// Returns the uncompressed size of the messages in bytes.
     pub fn size(&self) -> usize {
         self.body.len()
     }
 
-    /// Its messages, one after the other, as they lie in an entry that is not packed.
+    /// Returns the concatenated messages, as in the payload of an uncompressed entry.
     pub fn into_body(self) -> Bytes {
         self.body.freeze()
     }
 
-    /// The entry. Sets in `metadata` what the messages say: their number, size, compression and, if they
-    /// have any, sequence ids.
+    /// Builds the entry. Sets the message count, size, compression type and any sequence IDs in `metadata`.
     ///
     /// # Errors
     /// When the codec fails.
@@ -107,7 +106,7 @@ fn pack(
     compress(compression, payload)
 }
 
-/// Puts the parts of an entry together, with their checksum.
+/// Assembles an entry from its metadata and payload, and adds the checksum.
 pub(super) fn frame(metadata: &[u8], payload: &[u8]) -> Bytes {
     let mut entry = BytesMut::with_capacity(CHECKSUM_LEN + 4 + metadata.len() + payload.len());
     entry.put_u16(CHECKSUM_MAGIC);

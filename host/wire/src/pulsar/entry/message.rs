@@ -1,7 +1,8 @@
-//! One message of an entry, read in place.
+//! Zero-copy view of one message of an entry.
 //!
-//! The metadata of a message are walked once, when its entry is opened, and what a filter may ask for is
-//! noted as places in the bytes: a batch of a thousand messages costs two allocations, not thousands.
+//! A message's metadata is scanned once, when its entry is opened, and the fields that a filter may read are
+//! recorded as byte ranges. A batch of a thousand messages therefore needs two allocations rather than
+//! thousands.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -11,11 +12,11 @@ use bytes::Bytes;
 use super::OpenEntry;
 use crate::pulsar::fields::{Value, fields};
 
-/// The most properties of all messages of an entry together. A property of six bytes costs sixteen here and
-/// as many again where it is read; a hundred thousand messages may have ten each.
+/// Maximum number of properties across all messages of an entry: ten each for 100,000 messages. A six-byte
+/// property uses sixteen bytes here, and as many again when it is read.
 const MAX_PROPERTIES: usize = 1 << 20;
 
-/// A place in the bytes of an entry.
+/// A byte range in an entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     start: u32,
@@ -23,7 +24,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// `range` lies in an unpacked payload or in metadata, both of which are far below 4 GiB.
+    /// Creates a span. `range` refers to a decompressed payload or to metadata, both of which are far below 4
+    /// GiB.
     pub(super) fn new(range: &Range<usize>) -> Self {
         Self { start: range.start as u32, end: range.end as u32 }
     }
@@ -33,20 +35,20 @@ impl Span {
     }
 }
 
-/// The properties of an entry's messages, and the texts that were not UTF-8.
+/// The properties of an entry's messages, and repaired copies of strings that were not UTF-8.
 ///
-/// Clients built on the C++ one send any bytes as a property or key. Such a text is read as Java clients show it, with
-/// U+FFFD for each invalid sequence. The entry itself is not changed.
+/// Clients built on the C++ client may send arbitrary bytes as a property or key. Such a string is read as
+/// the Java client reads it, with U+FFFD for each invalid sequence. The entry itself is not changed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Texts {
-    /// Name and value, message after message.
+    /// The name and value of each property, in message order.
     pub(super) properties: Vec<(Span, Span)>,
-    /// The repaired texts. Spans address them as if they followed the bytes that were parsed.
+    /// The repaired strings. Spans address them as if they followed the parsed bytes.
     repaired: String,
 }
 
 impl Texts {
-    /// Notes the text at `range` of `parsed`.
+    /// Records the string at `range` of `parsed`, repairing it if necessary.
     fn note(&mut self, parsed: &[u8], range: Range<usize>) -> Span {
         let Cow::Owned(repaired) = String::from_utf8_lossy(&parsed[range.clone()]) else {
             return Span::new(&range);
@@ -64,21 +66,21 @@ impl Texts {
             .unwrap_or_else(|| &self.repaired.as_bytes()[start - parsed.len()..end - parsed.len()])
     }
 
-    /// A text that was noted of `parsed`.
+    /// Returns a string that was recorded from `parsed`.
     #[inline]
     pub(super) fn get<'a>(&'a self, parsed: &'a [u8], span: Span) -> &'a str {
         std::str::from_utf8(self.bytes(parsed, span))
-            .expect("texts are checked or repaired when they are noted")
+            .expect("strings are validated or repaired when they are recorded")
     }
 
-    /// The memory that it holds.
+    /// Returns the memory use in bytes.
     pub(super) fn size(&self) -> usize {
         size_of_val(self.properties.as_slice()) + self.repaired.len()
     }
 }
 
-/// The numbers of the fields that are noted; an entry's metadata and a batched message's have the same
-/// fields under different numbers.
+/// The numbers of the recorded fields. Entry metadata and batched message metadata use different numbers for
+/// the same fields.
 pub(super) struct Tags {
     properties: u32,
     key: u32,
@@ -91,7 +93,7 @@ pub(super) struct Tags {
     compacted_out: u32,
 }
 
-/// Of `MessageMetadata`. 0 stands for what it does not have.
+/// Field numbers in `MessageMetadata`. 0 marks a field that it does not have.
 pub(super) const OUTER: Tags = Tags {
     properties: 4,
     key: 6,
@@ -104,7 +106,7 @@ pub(super) const OUTER: Tags = Tags {
     compacted_out: 0,
 };
 
-/// Of `SingleMessageMetadata`.
+/// Field numbers in `SingleMessageMetadata`.
 pub(super) const BATCHED: Tags = Tags {
     properties: 1,
     key: 2,
@@ -117,12 +119,12 @@ pub(super) const BATCHED: Tags = Tags {
     compacted_out: 4,
 };
 
-/// What was noted of a message.
+/// The parsed metadata of a message.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Parsed {
-    /// Which of the entry's properties are its.
+    /// The range of its properties among those of the entry.
     properties: Range<usize>,
-    /// Two of them may have one name.
+    /// Whether two of its properties may have the same name.
     may_repeat: bool,
     pub(super) key: Option<Span>,
     pub(super) key_is_base64: bool,
@@ -132,17 +134,17 @@ pub(super) struct Parsed {
     null_value: bool,
     compacted_out: bool,
     pub(super) payload_size: Option<i32>,
-    /// Where its payload lies in the entry's unpacked payload.
+    /// The range of its payload in the entry's decompressed payload.
     pub(super) payload: Range<usize>,
-    /// Where all of it lies there, its length and metadata included.
+    /// The range of the whole message there, including its length and metadata.
     pub(super) record: Range<usize>,
 }
 
-/// Reads the metadata that lie at `range` of `text`; appends the properties, and has `others` look at the fields that are
-/// not noted here.
+/// Parses the metadata at `range` of `text`. Appends its properties to `strings`, and passes the fields that
+/// are not recorded here to `others`.
 ///
 /// # Errors
-/// With a sentence, when they are not metadata of a message.
+/// With an error message, when the metadata is invalid.
 pub(super) fn parse(
     text: &[u8],
     range: Range<usize>,
@@ -154,14 +156,15 @@ pub(super) fn parse(
     let at = |range: &Range<usize>| Span::new(&(base + range.start..base + range.end));
     let first = texts.properties.len();
     let mut parsed = Parsed::default();
-    // Names that differ in their length, first or last bytes mostly set different bits: then all is said.
+    // A one-hash Bloom filter over the length and the first and last byte of each name. Distinct bits prove
+    // that the names are distinct.
     let mut seen = 0_u128;
     for field in fields(&text[range]) {
         let field = field.map_err(|error| error.to_string())?;
         match (field.tag, field.value) {
             (tag, Value::Bytes(_, range)) if tag == tags.properties => {
                 if texts.properties.len() == MAX_PROPERTIES {
-                    return Err(format!("with it the entry has more than {MAX_PROPERTIES} properties"));
+                    return Err(format!("the entry has more than {MAX_PROPERTIES} properties"));
                 }
                 let (name, value) = property(text, base + range.start..base + range.end, texts)?;
                 let bit = name_bit(texts.bytes(text, name));
@@ -190,7 +193,7 @@ pub(super) fn parse(
     Ok(parsed)
 }
 
-/// Reads the `KeyValue` at `range` of `text`.
+/// Parses the `KeyValue` at `range` of `text`.
 fn property(text: &[u8], range: Range<usize>, texts: &mut Texts) -> Result<(Span, Span), String> {
     let (base, bytes) = (range.start, &text[range]);
     if let Some((name, value)) = usual_property(bytes) {
@@ -207,18 +210,19 @@ fn property(text: &[u8], range: Range<usize>, texts: &mut Texts) -> Result<(Span
             _ => {}
         }
     }
-    name.zip(value).ok_or_else(|| "a property lacks its name or its value".to_owned())
+    name.zip(value).ok_or_else(|| "a property has no name or no value".to_owned())
 }
 
-/// The places of name and value in a `KeyValue` as producers write it: both once, in this order, of less than 128
-/// bytes each. `None` for others, and where they are not UTF-8. Half the work of looking at its fields one by one.
+/// Fast path for a `KeyValue` as producers write it: name then value, once each, both UTF-8 and shorter than
+/// 128 bytes. Returns their ranges, or `None` for any other form. It is twice as fast as iterating over the
+/// fields.
 fn usual_property(bytes: &[u8]) -> Option<(Range<usize>, Range<usize>)> {
     const NAME: u8 = 1 << 3 | 2;
     const VALUE: u8 = 2 << 3 | 2;
     let [NAME, name_len @ 0..0x80, rest @ ..] = bytes else { return None };
     let (name, rest) = rest.split_at_checked(usize::from(*name_len))?;
     let [VALUE, value_len @ 0..0x80, value @ ..] = rest else { return None };
-    // What stands around the texts is ASCII: so all of it is UTF-8 exactly if both of them are.
+    // The framing bytes are ASCII, so the whole is UTF-8 exactly if both strings are.
     if value.len() != usize::from(*value_len) || !(bytes.is_ascii() || std::str::from_utf8(bytes).is_ok()) {
         return None;
     }
@@ -251,7 +255,8 @@ impl<'a> Message<'a> {
         Self { entry, parsed }
     }
 
-    /// Its properties, as the producer wrote them: a name may come twice, and then the last one stands.
+    /// Returns the properties as the producer wrote them. A name may occur twice, in which case the last
+    /// value applies.
     pub fn properties(&self) -> impl ExactSizeIterator<Item = (&'a str, &'a str)> + use<'a> {
         let entry = self.entry;
         entry.texts().properties[self.parsed.properties.clone()]
@@ -259,85 +264,85 @@ impl<'a> Message<'a> {
             .map(move |(name, value)| (entry.text_at(*name), entry.text_at(*value)))
     }
 
-    /// Whether two of its properties may have one name. If not, no two have.
+    /// Returns whether two properties may have the same name. `false` is exact.
     pub fn may_repeat_a_name(&self) -> bool {
         self.parsed.may_repeat
     }
 
-    /// How many properties it has.
+    /// Returns the number of properties.
     #[inline]
     pub fn property_count(&self) -> usize {
         self.parsed.properties.len()
     }
 
-    /// The name of one of its properties, which is UTF-8; `None` if there are fewer.
+    /// Returns the UTF-8 name of the property at `index`, or `None` if it is out of range.
     #[inline]
     pub fn property_name(&self, nth: usize) -> Option<&'a [u8]> {
         let (name, _) = self.entry.texts().properties[self.parsed.properties.clone()].get(nth)?;
         Some(self.entry.texts().bytes(self.entry.text(), *name))
     }
 
-    /// The value of one of its properties.
+    /// Returns the value of the property at `index`.
     ///
     /// # Panics
-    /// When there are fewer.
+    /// When `index` is out of range.
     #[inline]
     pub fn property_value(&self, nth: usize) -> &'a str {
         let (_, value) = self.entry.texts().properties[self.parsed.properties.clone()][nth];
         self.entry.text_at(value)
     }
 
-    /// The property of that name; `None` if it has none.
+    /// Returns the value of the named property, if present.
     pub fn property(&self, name: &str) -> Option<&'a str> {
         self.properties().filter(|(of, _)| *of == name).last().map(|(_, value)| value)
     }
 
-    /// Its partition key, as the producer wrote it: in base 64 if [`Message::key_is_base64`].
+    /// Returns the partition key as the producer wrote it: in base64 if [`Message::key_is_base64`].
     pub fn key(&self) -> Option<&'a str> {
         self.parsed.key.map(|span| self.entry.text_at(span))
     }
 
-    /// Whether its partition key is bytes, written in base 64.
+    /// Returns whether the partition key is base64-encoded bytes.
     pub fn key_is_base64(&self) -> bool {
         self.parsed.key_is_base64
     }
 
-    /// Its ordering key.
+    /// Returns the ordering key.
     pub fn ordering_key(&self) -> Option<&'a [u8]> {
         self.parsed.ordering_key.map(|span| span.of(self.entry.text()))
     }
 
-    /// The event time that the producer set, in milliseconds since 1970; `None` if it set none.
+    /// Returns the event time in milliseconds since the Unix epoch, if the producer set one.
     pub fn event_time(&self) -> Option<u64> {
         Some(self.parsed.event_time).filter(|time| *time != 0)
     }
 
-    /// When it was published, in milliseconds since 1970. All messages of a batch have its time.
+    /// Returns the publish time in milliseconds since the Unix epoch. All messages of a batch share it.
     pub fn publish_time(&self) -> u64 {
         self.entry.entry.publish_time()
     }
 
-    /// Who published it.
+    /// Returns the producer name.
     pub fn producer_name(&self) -> &'a str {
         self.entry.entry.producer_name()
     }
 
-    /// Its sequence id; that of its batch if it has none of its own, as Pulsar's clients do.
+    /// Returns the sequence ID. Like Pulsar's clients, falls back to that of the batch.
     pub fn sequence_id(&self) -> u64 {
         self.parsed.sequence_id.unwrap_or(self.entry.entry.sequence_id())
     }
 
-    /// Its payload, unpacked. Shares the entry's memory.
+    /// Returns the decompressed payload, which shares the entry's memory.
     pub fn payload(&self) -> Bytes {
         self.entry.body.slice(self.parsed.payload.clone())
     }
 
-    /// Whether the producer sent no value, as opposed to an empty one.
+    /// Returns whether the value is null, as opposed to empty.
     pub fn is_null(&self) -> bool {
         self.parsed.null_value
     }
 
-    /// Whether a compaction has taken it away: clients do not show it.
+    /// Returns whether compaction has removed the message. Clients skip such messages.
     pub fn is_compacted_out(&self) -> bool {
         self.parsed.compacted_out
     }
@@ -351,7 +356,7 @@ mod tests {
     use crate::pulsar::command::KeyValue;
     use prost::Message as _;
 
-    /// The same, one field after the other.
+    /// Reference implementation that parses a property field by field.
     fn by_fields(bytes: &[u8]) -> Option<(Cow<'_, str>, Cow<'_, str>)> {
         let (mut name, mut value) = (None, None);
         for field in fields(bytes) {
@@ -377,8 +382,8 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_not_cut_within_a_character() {
-        // Together the two halves of a character would be one, but for what stands between them.
+    fn character_split_across_name_and_value_is_invalid() {
+        // The two halves would form one character, but the framing bytes separate them.
         check(b"\x0a\x02a\xc3\x12\x01\xbc");
         check("\u{a}\u{2}a\u{12}\u{1}\u{fc}".as_bytes());
         check(b"\x0a\x00\x12\x00");
@@ -388,7 +393,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_usual_form_is_read_as_any_other(
+        fn fast_path_matches_reference_parser(
             key in "\\PC{0,140}", value in "\\PC{0,140}", at in any::<prop::sample::Index>(), flip in 0_u8..255,
         ) {
             let mut bytes = KeyValue::new(key, value).encode_to_vec();

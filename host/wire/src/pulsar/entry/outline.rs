@@ -1,7 +1,7 @@
-//! What an entry's metadata say of the entry itself, read in place.
+//! Zero-copy view of the entry-level fields of an entry's metadata.
 //!
-//! Each entry is read when it is taken and when it is judged: decoding all of its metadata would cost more than what a
-//! filter does with it.
+//! Every entry is parsed when it is published and again when it is evaluated. Decoding all of its metadata
+//! would cost more than running a filter on it.
 
 use prost::Message as _;
 
@@ -11,7 +11,7 @@ use crate::pulsar::command::shape::ENCRYPTION_KEYS;
 use crate::pulsar::fields::Value;
 use crate::pulsar::metadata::EncryptionKeys;
 
-/// Numbers of fields of `MessageMetadata`.
+/// Field numbers of `MessageMetadata`.
 pub(super) mod tag {
     pub(in crate::pulsar::entry) const PRODUCER_NAME: u32 = 1;
     pub(in crate::pulsar::entry) const SEQUENCE_ID: u32 = 2;
@@ -33,12 +33,12 @@ pub(super) mod tag {
     pub(in crate::pulsar::entry) const COMPACTED_BATCH_INDEXES: u32 = 31;
 }
 
-/// The fields that hold texts, bytes, messages, or packed numbers; all others up to the first that is not known yet hold
-/// numbers.
+/// The length-delimited fields: strings, bytes, messages and packed numbers. All other fields below
+/// `FIRST_UNKNOWN_FIELD` are varints.
 const BYTES: [u32; 13] = [1, 4, 5, 6, 7, 13, 14, 15, 16, 18, 26, 31, 32];
 const FIRST_UNKNOWN: u32 = 35;
 
-/// See the file's head. Numbers have the types of `MessageMetadata`.
+/// The entry-level metadata fields, with the same types as in `MessageMetadata`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outline {
     pub producer_name: Option<Span>,
@@ -47,7 +47,7 @@ pub(super) struct Outline {
     pub compression: Option<i32>,
     pub uncompressed_size: u32,
     pub messages_in_batch: Option<i32>,
-    /// How many messages a compaction has left, if one was here.
+    /// The number of messages left by compaction, or 0 if the entry was not compacted.
     pub compacted: usize,
     pub is_marker: bool,
     pub is_encrypted: bool,
@@ -57,22 +57,24 @@ pub(super) struct Outline {
 }
 
 impl Outline {
-    /// Reads an entry's metadata: what they say of it, and of its message if it has only one, whose properties are appended.
+    /// Parses an entry's metadata into its entry-level and message-level fields, and appends its properties
+    /// to `strings`.
     ///
     /// # Errors
-    /// With a sentence, when something is missing or broken.
+    /// With an error message, when a field is missing or invalid.
     pub(super) fn read(metadata: &[u8], texts: &mut Texts) -> Result<(Self, Parsed), String> {
         let mut outline = Self::default();
         let parsed =
             parse(metadata, 0..metadata.len(), &OUTER, texts, |number, value| outline.note(number, value))?;
-        let lacks = |field: &str| format!("they lack their required field {field}");
+        let lacks = |field: &str| format!("missing required field {field}");
         outline.producer_name.ok_or_else(|| lacks("producer_name"))?;
         parsed.sequence_id.ok_or_else(|| lacks("sequence_id"))?;
         outline.publish_time.ok_or_else(|| lacks("publish_time"))?;
         Ok((outline, parsed))
     }
 
-    /// What clients could not decode is refused, also where nothing is done with it here.
+    /// Records a field. Rejects anything that clients could not decode, even in fields that weir does not
+    /// use.
     fn note(&mut self, number: u32, value: Value<'_>) -> Result<(), String> {
         let is_of_its_type = match value {
             Value::Bytes(..) => number >= FIRST_UNKNOWN || BYTES.contains(&number),
@@ -80,11 +82,11 @@ impl Outline {
             Value::Fixed => number >= FIRST_UNKNOWN,
         };
         if !is_of_its_type {
-            return Err(format!("their field {number} has another type"));
+            return Err(format!("field {number} has the wrong wire type"));
         }
         match (number, value) {
             (tag::PRODUCER_NAME, Value::Bytes(name, range)) => {
-                check_text("name of the producer", name)?;
+                check_text("producer name", name)?;
                 self.producer_name = Some(Span::new(&range));
             }
             (tag::PUBLISH_TIME, Value::Varint(time)) => self.publish_time = Some(time),
@@ -97,26 +99,26 @@ impl Outline {
                 let decoded = EncryptionKeys::decode(key).map_err(|error| error.to_string());
                 let checked = ENCRYPTION_KEYS.check(key, &mut { MAX_METADATA_FIELDS });
                 let good = decoded.and_then(|_| checked.map_err(|error| error.to_string()));
-                good.map_err(|error| format!("their encryption keys: {error}"))?;
+                good.map_err(|error| format!("invalid encryption keys: {error}"))?;
                 self.is_encrypted = true;
             }
             (tag::ENCRYPTION_ALGO, Value::Bytes(name, _)) => {
-                check_text("encryption", name)?;
+                check_text("encryption algorithm", name)?;
                 self.is_encrypted = true;
             }
             (tag::REPLICATED_FROM | tag::REPLICATE_TO, Value::Bytes(name, _)) => {
-                check_text("name of a cluster", name)?;
+                check_text("cluster name", name)?;
             }
             (tag::MARKER_TYPE, Value::Varint(_)) => self.is_marker = true,
             (tag::HIGHEST_SEQUENCE_ID, Value::Varint(id)) => self.highest_sequence_id = Some(id),
             (tag::UUID, Value::Bytes(uuid, range)) => {
-                check_text("name of a message in chunks", uuid)?;
+                check_text("uuid of the chunked message", uuid)?;
                 self.uuid = Some(Span::new(&range));
             }
             (tag::NUM_CHUNKS_FROM_MSG, Value::Varint(chunks)) => self.chunks = chunks as i32,
             (tag::CHUNK_ID, Value::Varint(chunk)) => self.chunk = chunk as i32,
             (tag::COMPACTED_BATCH_INDEXES, Value::Varint(_)) => self.compacted += 1,
-            // Packed: the last byte of a number is below 128.
+            // In a packed field, each number ends with a byte below 128.
             (tag::COMPACTED_BATCH_INDEXES, Value::Bytes(numbers, _)) => {
                 self.compacted += numbers.iter().filter(|byte| **byte < 0x80).count();
             }

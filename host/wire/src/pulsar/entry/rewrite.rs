@@ -1,4 +1,4 @@
-//! A batch reduced to some of its messages: rewritten without the others, or masked so that indexes stay.
+//! Batch rewriting: removes messages from a batch, or masks them so that the remaining indexes are unchanged.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,21 +7,22 @@ use super::{EntryError, OpenEntry, build};
 use crate::pulsar::codec::compress_as;
 use crate::pulsar::fields::{Value, fields, put_varint_field};
 
-/// A message of a batch without content: the length of its metadata, `payload_size = 0` and `compacted_out = true`.
+/// An empty batch slot: the metadata length, `payload_size = 0` and `compacted_out = true`.
 const EMPTY_SLOT: [u8; 8] = [0, 0, 0, 4, 3 << 3, 0, 4 << 3, 1];
 
 impl OpenEntry {
-    /// The entry with only the messages at which `keep` is true, packed as it was, with a checksum.
+    /// Returns the entry with only the messages for which `keep` is true, with its original compression and a
+    /// checksum.
     ///
-    /// Messages stay as they are, byte for byte. So do the metadata, fields that we do not know included,
-    /// but for the number of messages, the size of the payload, and the lowest and highest sequence id
-    /// where the messages have their own.
+    /// The messages are preserved byte for byte. So is the metadata, including unknown fields, except for the
+    /// message count, the payload size, and the lowest and highest sequence ID if the messages have their
+    /// own.
     ///
-    /// If all are kept, it is the stored entry itself.
+    /// If all messages are kept, the result is the stored entry itself.
     ///
     /// # Errors
-    /// When it is not a batch, `keep` has another length or keeps nothing, a compaction has been here, or
-    /// the codec fails.
+    /// When the entry is not a batch or was compacted, `keep` has the wrong length or keeps nothing, or the
+    /// codec fails.
     pub fn keep(&self, keep: &[bool]) -> Result<Bytes, EntryError> {
         if self.keeps_all(keep)? {
             return Ok(self.entry.stored.clone());
@@ -30,12 +31,12 @@ impl OpenEntry {
         self.with_records(&kept.collect::<Vec<_>>(), keep)
     }
 
-    /// The entry with an empty slot in place of each message at which `keep` is false, and `padding` further empty
-    /// slots at its end. Kept messages keep their indexes. Send it with an `ack_set` of the kept ones: some clients
-    /// show empty slots otherwise.
+    /// Returns the entry with an empty slot in place of each message for which `keep` is false, and `padding`
+    /// more empty slots at the end. The remaining messages keep their indexes. Send it with an `ack_set` of
+    /// those messages, because some clients would otherwise deliver the empty slots.
     ///
     /// # Errors
-    /// As [`keep`](Self::keep).
+    /// As for [`keep`](Self::keep).
     pub fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, EntryError> {
         if self.keeps_all(keep)? && padding == 0 {
             return Ok(self.entry.stored.clone());
@@ -45,19 +46,19 @@ impl OpenEntry {
         self.with_records(&slots, &vec![true; keep.len()])
     }
 
-    /// Checks that the entry can be reduced to `keep`; returns whether that is all of it.
+    /// Checks that `keep` can be applied to the entry, and returns whether it keeps every message.
     fn keeps_all(&self, keep: &[bool]) -> Result<bool, EntryError> {
         if !self.batch {
             return Err(EntryError::NotDivisible("it is not a batch"));
         }
         if keep.len() != self.len() {
-            return Err(EntryError::NotDivisible("there is not one verdict for each of its messages"));
+            return Err(EntryError::NotDivisible("the number of verdicts differs from the number of messages"));
         }
         if !keep.contains(&true) {
-            return Err(EntryError::NotDivisible("an entry without messages is none"));
+            return Err(EntryError::NotDivisible("no message would remain"));
         }
         if keep.contains(&false) && self.entry.outline.compacted > 0 {
-            // Its messages are counted by the index that they once had.
+            // The messages of a compacted batch are identified by their original indexes.
             return Err(EntryError::NotDivisible("it was compacted"));
         }
         Ok(!keep.contains(&false))
@@ -67,7 +68,8 @@ impl OpenEntry {
         self.messages.iter().map(|parsed| &self.body[parsed.record.clone()])
     }
 
-    /// The entry with these records as its batch, and the sequence ids of the messages at which `keep` is true.
+    /// Builds the entry with these records as its batch, and the sequence IDs of the messages for which
+    /// `keep` is true.
     fn with_records(&self, records: &[&[u8]], keep: &[bool]) -> Result<Bytes, EntryError> {
         let body = Bytes::from(records.concat());
         let metadata = self.metadata_of(keep, records.len(), body.len());
@@ -75,7 +77,7 @@ impl OpenEntry {
         Ok(build::frame(&metadata, &payload))
     }
 
-    /// The metadata with what the kept messages change, field by field in the order they had.
+    /// Returns the metadata updated for the remaining messages, preserving the field order.
     fn metadata_of(&self, keep: &[bool], number: usize, body: usize) -> BytesMut {
         let ids = || {
             let kept = self.messages.iter().zip(keep).filter(|(_, keep)| **keep);
@@ -83,7 +85,7 @@ impl OpenEntry {
         };
         let original = self.entry.metadata_bytes();
         let mut metadata = BytesMut::with_capacity(original.len() + 8);
-        // The bytes were read before, when the entry was parsed: none of the fields is an error.
+        // The entry has already been parsed, so no field is invalid.
         for field in fields(original).flatten() {
             let Value::Varint(value) = field.value else {
                 metadata.put_slice(&original[field.range]);

@@ -14,10 +14,10 @@ const CODECS: [CompressionType; 5] = [
     CompressionType::Snappy,
 ];
 
-/// Computed from the protocol's definition: "hello" of p-1, sequence id 0.
+/// Derived from the protocol definition: "hello" from producer p-1, with sequence ID 0.
 const SINGLE: &[u8] = b"\x0e\x01\xe6\xa7\x1a\xf0\0\0\0\x0e\x0a\x03p-1\x10\0\x18\x80\xd0\x95\xff\xbc\x31hello";
 
-/// Likewise: a batch of "a" (sequence id 0) and "bc" (1).
+/// Derived from the protocol definition: a batch of "a" (sequence ID 0) and "bc" (1).
 const BATCH: &[u8] =
     b"\x0e\x01\xbd\xda\x74\x77\0\0\0\x13\x0a\x03p-1\x10\0\x18\x80\xd0\x95\xff\xbc\x31\x58\x02\
     \xc0\x01\x01\0\0\0\x04\x18\x01\x40\x00a\0\0\0\x04\x18\x02\x40\x01bc";
@@ -49,7 +49,7 @@ fn refused(stored: impl Into<Bytes>) -> String {
     error.to_string()
 }
 
-/// A batch of ten, `m0` to `m9`, of which every third has the property `keep`.
+/// Builds a batch of ten messages, `m0` to `m9`, in which every third has the property `keep`.
 fn ten(compression: CompressionType) -> Bytes {
     let mut batch = BatchBuilder::new();
     for id in 0..10 {
@@ -67,7 +67,7 @@ fn payloads(entry: &OpenEntry) -> Vec<String> {
 }
 
 #[test]
-fn a_single_message() {
+fn parses_single_message() {
     let stored = Bytes::from_static(SINGLE);
     assert_eq!(verify_checksum(&stored).unwrap(), Some(0xe6a7_1af0));
     let entry = open(&stored);
@@ -81,7 +81,7 @@ fn a_single_message() {
 }
 
 #[test]
-fn a_batch() {
+fn parses_and_builds_batch() {
     let stored = Bytes::from_static(BATCH);
     assert!(verify_checksum(&stored).unwrap().is_some());
     let entry = open(&stored);
@@ -97,7 +97,7 @@ fn a_batch() {
 }
 
 #[test]
-fn everything_a_message_says() {
+fn all_message_fields_are_readable() {
     let single = MessageMetadata {
         properties: vec![KeyValue::new("k", "old"), KeyValue::new("k", "new"), KeyValue::new("ü", "")],
         partition_key: Some("key".into()),
@@ -141,7 +141,7 @@ fn everything_a_message_says() {
 }
 
 #[test]
-fn a_part_of_a_batch_is_kept() {
+fn batch_is_reduced_with_every_codec() {
     for compression in CODECS {
         let entry = open(&ten(compression));
         let keep: Vec<_> = entry.messages().map(|message| message.property("keep").is_some()).collect();
@@ -159,7 +159,7 @@ fn a_part_of_a_batch_is_kept() {
 }
 
 #[test]
-fn sequence_ids_are_those_of_what_is_kept() {
+fn sequence_ids_follow_remaining_messages() {
     let entry = open(&ten(CompressionType::None));
     let keep: Vec<_> = (0..10).map(|index| (4..=6).contains(&index)).collect();
     let part = open(&entry.keep(&keep).unwrap());
@@ -173,7 +173,7 @@ fn sequence_ids_are_those_of_what_is_kept() {
 }
 
 #[test]
-fn a_batch_of_one_stays_a_batch() {
+fn batch_reduced_to_one_message_stays_a_batch() {
     let entry = open(&ten(CompressionType::Zstd));
     let keep: Vec<_> = (0..10).map(|index| index == 9).collect();
     let part = open(&entry.keep(&keep).unwrap());
@@ -182,13 +182,13 @@ fn a_batch_of_one_stays_a_batch() {
 }
 
 #[test]
-fn all_kept_is_the_stored_entry() {
+fn keeping_all_messages_returns_stored_entry() {
     let stored = ten(CompressionType::Snappy);
     assert_eq!(open(&stored).keep(&[true; 10]).unwrap(), stored);
 }
 
 #[test]
-fn what_cannot_be_kept() {
+fn invalid_keep_requests_are_rejected() {
     let batch = open(&ten(CompressionType::None));
     assert!(matches!(batch.keep(&[false; 10]), Err(EntryError::NotDivisible(_))));
     assert!(matches!(batch.keep(&[true; 9]), Err(EntryError::NotDivisible(_))));
@@ -197,8 +197,8 @@ fn what_cannot_be_kept() {
 }
 
 #[test]
-fn unknown_fields_survive() {
-    // Field 77 and 78 of the metadata, and 79 of the second message, are not known to anybody yet.
+fn unknown_fields_are_preserved() {
+    // Fields 77 and 78 of the metadata, and field 79 of the second message, are not defined by Pulsar.
     let mut metadata_bytes = metadata().encode_to_vec();
     put_varint_field(77, 1 << 40, &mut metadata_bytes);
     put_varint_field(11, 2, &mut metadata_bytes);
@@ -225,7 +225,7 @@ fn unknown_fields_survive() {
 }
 
 #[test]
-fn a_brokers_metadata_are_skipped() {
+fn broker_metadata_is_skipped() {
     let broker = BrokerEntryMetadata { broker_timestamp: Some(1), index: Some(42) }.encode_to_vec();
     let mut stored = vec![0x0e, 0x02];
     stored.extend((broker.len() as u32).to_be_bytes());
@@ -238,17 +238,17 @@ fn a_brokers_metadata_are_skipped() {
 }
 
 #[test]
-fn an_entry_without_checksum_gets_one_for_delivery() {
+fn missing_checksum_is_added_for_delivery() {
     let stored = Bytes::from_static(&SINGLE[6..]);
     assert_eq!(verify_checksum(&stored).unwrap(), None);
     assert_eq!(payloads(&open(&stored)), ["hello"]);
     assert_eq!(deliverable(&stored).unwrap(), SINGLE);
     let whole = Bytes::from_static(SINGLE);
-    assert_eq!(deliverable(&whole).unwrap().as_ptr(), whole.as_ptr(), "what is right is not copied");
+    assert_eq!(deliverable(&whole).unwrap().as_ptr(), whole.as_ptr(), "a deliverable entry is not copied");
 }
 
 #[test]
-fn a_wrong_checksum_is_told() {
+fn wrong_checksum_is_reported() {
     let mut stored = SINGLE.to_vec();
     *stored.last_mut().unwrap() ^= 1;
     let error = verify_checksum(&stored).unwrap_err();
@@ -256,7 +256,7 @@ fn a_wrong_checksum_is_told() {
 }
 
 #[test]
-fn an_encrypted_entry_is_not_opened() {
+fn encrypted_entry_cannot_be_opened() {
     let key = EncryptionKeys { key: "k".into(), value: Bytes::new(), metadata: vec![] };
     let stored = write(&MessageMetadata { encryption_keys: vec![key], ..metadata() }, b"secret");
     assert!(Entry::parse(&stored).unwrap().is_encrypted());
@@ -264,7 +264,7 @@ fn an_encrypted_entry_is_not_opened() {
 }
 
 #[test]
-fn chunks_and_markers_are_single_and_left_packed() {
+fn chunks_and_markers_are_not_decompressed() {
     let chunk = MessageMetadata {
         num_chunks_from_msg: Some(3),
         chunk_id: Some(1),
@@ -281,7 +281,7 @@ fn chunks_and_markers_are_single_and_left_packed() {
 }
 
 #[test]
-fn a_message_is_put_together_from_all_its_chunks() {
+fn chunked_message_is_reassembled() {
     let text = "a payload that is packed before it is cut, as a payload is ".repeat(20);
     let packed = compress(CompressionType::Zstd, &text.clone().into()).unwrap();
     let chunk = |nth: usize, uuid: &str| {
@@ -306,11 +306,11 @@ fn a_message_is_put_together_from_all_its_chunks() {
         assert!(matches!(chunk(0, "m").open_with(&others, 1000), Err(EntryError::Parts)));
     }
     let others = [chunk(1, "m"), chunk(2, "m")];
-    assert!(matches!(chunk(0, "m").open_with(&others, 100), Err(EntryError::Codec(_))), "300 bytes at most");
+    assert!(matches!(chunk(0, "m").open_with(&others, 100), Err(EntryError::Codec(_))), "the limit is 300 bytes for three chunks");
 }
 
 #[test]
-fn a_compacted_batch_holds_fewer_messages() {
+fn compacted_batch_has_fewer_messages() {
     let mut batch = BatchBuilder::new();
     batch.push(message(2, &[]), b"c");
     batch.push(message(5, &[]), b"f");
@@ -328,40 +328,40 @@ fn a_compacted_batch_holds_fewer_messages() {
 }
 
 #[test]
-fn faults_have_their_own_sentence() {
-    assert_eq!(refused(&b""[..]), "the entry ends within its metadata length");
-    assert_eq!(refused(&b"\x0e\x01\0"[..]), "the entry ends within its checksum");
-    assert_eq!(refused(&b"\x0e\x02\0"[..]), "the entry ends within its broker metadata");
-    assert_eq!(refused(&b"\0\0\0\x09abc"[..]), "the entry ends within its metadata");
-    assert_eq!(refused(&b"\xff\xff\xff\xffabc"[..]), "the entry ends within its metadata");
+fn malformed_entries_have_specific_errors() {
+    assert_eq!(refused(&b""[..]), "the entry is truncated in its metadata length");
+    assert_eq!(refused(&b"\x0e\x01\0"[..]), "the entry is truncated in its checksum");
+    assert_eq!(refused(&b"\x0e\x02\0"[..]), "the entry is truncated in its broker metadata");
+    assert_eq!(refused(&b"\0\0\0\x09abc"[..]), "the entry is truncated in its metadata");
+    assert_eq!(refused(&b"\xff\xff\xff\xffabc"[..]), "the entry is truncated in its metadata");
     assert_eq!(refused(write(&MessageMetadata { compression: Some(7), ..metadata() }, b"")), {
-        "the entry has the unknown compression 7"
+        "the entry has unknown compression type 7"
     });
     let batch_of = |number, body: &[u8]| {
         refused(write(&MessageMetadata { num_messages_in_batch: Some(number), ..metadata() }, body))
     };
     let body = &BATCH[BATCH.len() - 19..];
-    assert_eq!(batch_of(3, body), "message 2 of the batch: the payload ends within its length");
-    assert_eq!(batch_of(1, body), "the last message of the batch is followed by more (bytes: 10)");
-    assert_eq!(batch_of(0, body), "a batch of 0 messages cannot lie in 19 bytes");
-    assert_eq!(batch_of(-1, body), "a batch of -1 messages cannot lie in 19 bytes");
-    assert_eq!(batch_of(i32::MAX, body), "a batch of 2147483647 messages cannot lie in 19 bytes");
+    assert_eq!(batch_of(3, body), "message 2 of the batch: the payload is truncated in the message's length");
+    assert_eq!(batch_of(1, body), "the batch has trailing data after its last message (bytes: 10)");
+    assert_eq!(batch_of(0, body), "invalid batch size: 0 messages in 19 bytes");
+    assert_eq!(batch_of(-1, body), "invalid batch size: -1 messages in 19 bytes");
+    assert_eq!(batch_of(i32::MAX, body), "invalid batch size: 2147483647 messages in 19 bytes");
     assert_eq!(
         batch_of(1, b"\0\0\0\x04\x18\x05\x40\x00ab"),
-        "message 0 of the batch: the payload ends within its payload"
+        "message 0 of the batch: the payload is truncated in the message's payload"
     );
     assert_eq!(
         batch_of(1, b"\0\0\0\x02\x40\x00"),
-        "message 0 of the batch: its metadata lack the size of its payload"
+        "message 0 of the batch: its metadata has no payload size"
     );
     assert_eq!(
         batch_of(1, b"\0\0\0\x09\x40\x00"),
-        "message 0 of the batch: the payload ends within its metadata"
+        "message 0 of the batch: the payload is truncated in the message's metadata"
     );
 }
 
 #[test]
-fn properties_of_a_batch_are_bounded() {
+fn property_count_of_batch_is_bounded() {
     let some = message(0, &vec![("", ""); 1 << 16]);
     let batch = |n: usize| {
         let mut batch = BatchBuilder::new();
@@ -373,18 +373,18 @@ fn properties_of_a_batch_are_bounded() {
 }
 
 #[test]
-fn metadata_must_be_complete() {
+fn missing_required_metadata_field_is_rejected() {
     let mut without_time = Vec::new();
     put_bytes_key(1, 1, &mut without_time);
     without_time.push(b'p');
     put_varint_field(2, 0, &mut without_time);
     let error = Entry::parse(&build::frame(&without_time, b"")).unwrap_err();
-    let text = "the entry's metadata cannot be read: they lack their required field publish_time";
+    let text = "invalid entry metadata: missing required field publish_time";
     assert_eq!(error.to_string(), text);
 }
 
 #[test]
-fn what_clients_could_not_decode_is_refused() {
+fn metadata_that_clients_cannot_decode_is_rejected() {
     let reason = |more: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = metadata().encode_to_vec();
         more(&mut bytes);
@@ -429,7 +429,7 @@ fn any_message() -> impl Strategy<Value = (SingleMessageMetadata, Vec<u8>)> {
     )
 }
 
-/// Metadata of all sorts, as a producer may write them.
+/// Generates arbitrary metadata that a producer could write.
 fn any_metadata() -> impl Strategy<Value = MessageMetadata> {
     let texts = (".{0,8}", prop::option::of(".{0,8}"), prop::option::of(".{0,8}"));
     let numbers = (any::<[u64; 3]>(), any::<Option<u64>>(), any::<Option<i32>>());
@@ -462,7 +462,7 @@ fn any_metadata() -> impl Strategy<Value = MessageMetadata> {
 
 proptest! {
     #[test]
-    fn what_is_read_in_place_is_what_is_decoded(metadata in any_metadata()) {
+    fn in_place_parse_matches_full_decode(metadata in any_metadata()) {
         let entry = Entry::parse(&write(&metadata, b"x")).unwrap();
         prop_assert_eq!(&entry.metadata().unwrap(), &metadata);
         prop_assert_eq!(entry.producer_name(), &metadata.producer_name);
@@ -478,7 +478,7 @@ proptest! {
     }
 
     #[test]
-    fn batches_come_back_whole_and_in_part(
+    fn whole_and_reduced_batches_round_trip(
         messages in prop::collection::vec((any_message(), any::<bool>()), 1..40),
         compression in any_compression(),
     ) {
@@ -506,7 +506,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_bring_it_down(noise in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn random_bytes_do_not_panic(noise in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = verify_checksum(&noise);
         if let Ok(entry) = Entry::parse(&noise.into()) {
             let _ = entry.open(1 << 16);
@@ -514,7 +514,7 @@ proptest! {
     }
 
     #[test]
-    fn no_broken_entry_brings_it_down(at in any::<prop::sample::Index>(), bit in 0_u32..8, cut in any::<prop::sample::Index>(), compression in any_compression()) {
+    fn corrupted_entries_do_not_panic(at in any::<prop::sample::Index>(), bit in 0_u32..8, cut in any::<prop::sample::Index>(), compression in any_compression()) {
         let mut stored = ten(compression).to_vec();
         let index = at.index(stored.len());
         stored[index] ^= 1 << bit;
@@ -530,8 +530,8 @@ proptest! {
 }
 
 #[test]
-fn texts_that_are_not_utf_8_are_read_with_replacement_characters() {
-    // The properties k = ff and fe = v, and the key a ff.
+fn invalid_utf8_is_read_with_replacement_characters() {
+    // The properties are `k` = `\xff` and `\xfe` = `v`, and the key is `a\xff`.
     let one = b"\0\0\0\x16\x0a\x06\x0a\x01k\x12\x01\xff\x0a\x06\x0a\x01\xfe\x12\x01v\x12\x02a\xff\x18\0";
     let outer = MessageMetadata { num_messages_in_batch: Some(2), ..MessageMetadata::default() };
     let batch = write(&outer, &one.repeat(2));
@@ -552,7 +552,7 @@ fn texts_that_are_not_utf_8_are_read_with_replacement_characters() {
 }
 
 #[test]
-fn a_masked_batch_keeps_indexes_and_nothing_of_hidden_messages() {
+fn masked_batch_keeps_indexes_and_drops_hidden_content() {
     for compression in [CompressionType::None, CompressionType::Lz4, CompressionType::Zstd] {
         let mut batch = BatchBuilder::new();
         for (sequence_id, payload) in (5..).zip(["hidden", "shown", "hidden"]) {

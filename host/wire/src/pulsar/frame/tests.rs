@@ -5,7 +5,7 @@ use crate::pulsar::NO_REQUEST;
 use crate::pulsar::command::*;
 use crate::pulsar::fields::put_bytes_key;
 
-/// Bytes of a frame, written in hex with spaces where they help.
+/// Parses hex digits, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
     let digits: String = text.split_whitespace().collect();
     (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
@@ -15,7 +15,8 @@ fn decode(bytes: &[u8]) -> Result<Option<Frame>, DecodeError> {
     Decoder::default().decode(&mut BytesMut::from(bytes))
 }
 
-/// Decodes to `frame`, byte by byte as well as at once, and encodes to the same bytes.
+/// Asserts that the bytes decode to `frame`, both at once and byte by byte, and that `frame` encodes to the
+/// same bytes.
 #[track_caller]
 fn check(bytes: &str, frame: Frame) {
     let bytes = hex(bytes);
@@ -46,22 +47,22 @@ fn payload(command: impl Into<Command>, entry: &str) -> Frame {
     Frame::Payload(command.into(), hex(entry).into())
 }
 
-/// The refusal of these bytes, as people read it.
+/// Returns the error from decoding these bytes.
 #[track_caller]
 fn refused(bytes: &[u8]) -> DecodeError {
-    decode(bytes).expect_err("must be refused")
+    decode(bytes).expect_err("the bytes must be rejected")
 }
 
-// Frames computed from the protocol's definition and decoded with protoc's code.
+// These frames were derived from the protocol definition and verified with protoc-generated code.
 
 #[test]
-fn ping_and_pong() {
+fn ping_and_pong_round_trip() {
     check("00000009 00000005 0812 920100", simple(CommandPing {}));
     check("00000009 00000005 0813 9a0100", simple(CommandPong {}));
 }
 
 #[test]
-fn connect() {
+fn connect_round_trips() {
     check(
         "0000001d 00000019 0802 1215 0a03742d31 2015 2a046e6f6e65 5206 0801 1001 1801",
         simple(CommandConnect {
@@ -80,7 +81,7 @@ fn connect() {
 }
 
 #[test]
-fn connected() {
+fn connected_round_trips() {
     check(
         "00000026 00000022 0803 1a1e 0a0d50756c73617220536572766572 1015 1880 80c002 2206 2001 2801 3801",
         simple(CommandConnected {
@@ -98,7 +99,7 @@ fn connected() {
 }
 
 #[test]
-fn get_topics_of_namespace() {
+fn topic_list_request_round_trips() {
     check(
         "0000005d000000590820 8202540807120e7075626c69632f64656661756c741800221e70657273697374656e743a2f2f7075\
          626c69632f64656661756c742f2e2a320b0a03656e76120470726f6432110a06726567696f6e120775732d77657374",
@@ -114,7 +115,7 @@ fn get_topics_of_namespace() {
 }
 
 #[test]
-fn topics_of_namespace() {
+fn topic_list_response_round_trips() {
     check(
         "0000003d000000390821 8a02340807122270657273697374656e743a2f2f7075626c69632f64656661756c742f6f726465\
          7273180122083362363136613636 2801",
@@ -139,7 +140,7 @@ fn topics_of_namespace() {
 }
 
 #[test]
-fn zeros_that_clients_look_for_are_written() {
+fn zero_fields_that_clients_require_are_encoded() {
     check(
         "0000000f0000000b 0816 b20106 0800 1001 1800",
         simple(CommandPartitionedTopicMetadataResponse {
@@ -152,7 +153,7 @@ fn zeros_that_clients_look_for_are_written() {
 }
 
 #[test]
-fn lookup_response() {
+fn lookup_response_round_trips() {
     check(
         "0000002800000024 0818 c2011f 0a1770756c7361723a2f2f6c6f63616c686f73743a36363530 1801 2002 2801",
         simple(CommandLookupTopicResponse {
@@ -166,7 +167,7 @@ fn lookup_response() {
 }
 
 #[test]
-fn send() {
+fn send_round_trips() {
     check(
         "00000029 00000008 0806 3204 0800 1000
          0e01 e6a71af0 0000000e 0a03702d31 1000 1880d095ffbc31 68656c6c6f",
@@ -178,7 +179,7 @@ fn send() {
 }
 
 #[test]
-fn send_batch() {
+fn batch_send_round_trips() {
     let entry = "0e01 bdda7477 00000013 0a03702d31 1000 1880d095ffbc31 5802 c00101
                  00000004 1801 4000 61 00000004 1802 4001 6263";
     check(
@@ -197,7 +198,7 @@ fn send_batch() {
 }
 
 #[test]
-fn send_receipt() {
+fn send_receipt_round_trips() {
     check(
         "00000012 0000000e 0807 3a0a 0800 1000 1a04 0805 1003",
         simple(CommandSendReceipt {
@@ -210,7 +211,7 @@ fn send_receipt() {
 }
 
 #[test]
-fn message_with_broker_metadata() {
+fn message_with_broker_metadata_round_trips() {
     let entry = "0e02 00000009 0881d095ffbc31 102a
                  0e01 e6a71af0 0000000e 0a03702d31 1000 1880d095ffbc31 68656c6c6f";
     check(
@@ -232,7 +233,7 @@ fn message_with_broker_metadata() {
 }
 
 #[test]
-fn minus_one_is_ten_bytes() {
+fn request_id_minus_one_round_trips() {
     check(
         "00000019 00000015 080e 7211 08ffffffffffffffffff01 1003 1a026e6f",
         simple(CommandError {
@@ -244,7 +245,7 @@ fn minus_one_is_ten_bytes() {
 }
 
 #[test]
-fn every_command_comes_back() {
+fn every_command_round_trips() {
     for command in one_of_each() {
         let mut bytes = BytesMut::new();
         encode(&command, &mut bytes);
@@ -252,14 +253,14 @@ fn every_command_comes_back() {
         let frame = Decoder::default().decode(&mut bytes).unwrap().unwrap();
         let decoded = match frame {
             Frame::Simple(decoded) | Frame::Payload(decoded, _) => decoded,
-            Frame::Unknown(number) => panic!("{} came back as unknown command {number}", command.name()),
+            Frame::Unknown(number) => panic!("{} was decoded as unknown command {number}", command.name()),
         };
         assert_eq!(decoded, command);
     }
 }
 
 #[test]
-fn absent_fields_have_their_defaults() {
+fn absent_fields_use_defaults() {
     let subscribe = CommandSubscribe::default();
     assert!(subscribe.durable() && subscribe.force_topic_creation());
     let id = MessageIdData::default();
@@ -273,17 +274,17 @@ fn absent_fields_have_their_defaults() {
 }
 
 #[test]
-fn packed_numbers_are_taken_too() {
+fn packed_numbers_are_accepted() {
     // MESSAGE, consumer 0, id 1:2, ack_set [5, 6] as one packed field.
     let bytes = hex("00000014 00000010 0809 4a0c 0800 1204 0801 1002 2202 0506");
     let Some(Frame::Payload(Command::Message(message), _)) = decode(&bytes).unwrap() else {
-        panic!("not a message")
+        panic!("expected a message")
     };
     assert_eq!(message.ack_set, [5, 6]);
 }
 
 #[test]
-fn two_frames_in_one_read() {
+fn decodes_two_frames_from_one_read() {
     let mut both = BytesMut::from(&hex("00000009 00000005 0812 920100 00000009 00000005 0813 9a0100")[..]);
     let decoder = Decoder::default();
     assert_eq!(decoder.decode(&mut both), Ok(Some(simple(CommandPing {}))));
@@ -292,26 +293,26 @@ fn two_frames_in_one_read() {
 }
 
 #[test]
-fn a_ping_may_leave_out_its_body() {
+fn ping_may_omit_its_body() {
     assert_eq!(decode(&hex("00000006 00000002 0812")), Ok(Some(simple(CommandPing {}))));
 }
 
 #[test]
-fn other_commands_may_not() {
+fn other_commands_require_a_body() {
     assert_eq!(refused(&hex("00000006 00000002 0804")), DecodeError::NoBody { command: "SUBSCRIBE" });
-    // LOOKUP that holds the body of PING.
+    // A LOOKUP with the body of a PING.
     assert_eq!(refused(&hex("00000009 00000005 0817 920100")), DecodeError::NoBody { command: "LOOKUP" });
 }
 
 #[test]
-fn unknown_commands_are_passed_over() {
-    // One of 5.0, and a number that nobody has taken, with a payload behind it.
+fn unknown_commands_decode_as_unknown() {
+    // A Pulsar 5.0 command, then an unassigned type number followed by a payload.
     assert_eq!(decode(&hex("0000000b 00000007 0846 b204020801")), Ok(Some(Frame::Unknown(70))));
     assert_eq!(decode(&hex("0000000c 00000003 08e707 0102030405")), Ok(Some(Frame::Unknown(999))));
 }
 
 #[test]
-fn lengths_are_refused_before_the_rest_arrives() {
+fn invalid_lengths_are_rejected_before_the_body_arrives() {
     let limit = Limits::default().frame;
     assert_eq!(limit, 5_253_120);
     assert_eq!(refused(&[0, 0, 0, 0]), DecodeError::FrameTooSmall { announced: 0 });
@@ -323,7 +324,7 @@ fn lengths_are_refused_before_the_rest_arrives() {
     assert_eq!(
         refused(&hex("00000009 00000006")),
         DecodeError::CommandTooLarge { announced: 6, room: 5 },
-        "the command may have what its frame has after the command's length"
+        "the command may use the bytes of its frame after the command length"
     );
     assert_eq!(
         refused(&hex("00000009 ffffffff")),
@@ -336,7 +337,7 @@ fn lengths_are_refused_before_the_rest_arrives() {
 }
 
 #[test]
-fn nothing_is_reserved_for_what_is_announced() {
+fn declared_length_reserves_no_memory() {
     let mut buffer = BytesMut::from(&hex("00500000 00000010 0806")[..]);
     let before = buffer.capacity();
     assert_eq!(Decoder::default().decode(&mut buffer), Ok(None));
@@ -344,13 +345,13 @@ fn nothing_is_reserved_for_what_is_announced() {
 }
 
 #[test]
-fn other_protocols_are_named() {
+fn http_and_tls_are_recognised() {
     assert_eq!(refused(b"GET /metrics HTTP/1.1\r\n"), DecodeError::NotPulsar("HTTP"));
     assert_eq!(refused(&hex("1603010200010001fc0303")), DecodeError::NotPulsar("TLS"));
 }
 
 #[test]
-fn bytes_after_a_simple_command_are_refused() {
+fn trailing_bytes_after_simple_command_are_rejected() {
     assert_eq!(
         refused(&hex("0000000b 00000005 0812 920100 0000")),
         DecodeError::TrailingBytes { command: "PING", bytes: 2 }
@@ -358,7 +359,7 @@ fn bytes_after_a_simple_command_are_refused() {
 }
 
 #[test]
-fn every_required_field_is_missed() {
+fn every_missing_required_field_is_detected() {
     for command in one_of_each() {
         let number = command.number();
         let mut whole = BytesMut::new();
@@ -366,7 +367,7 @@ fn every_required_field_is_missed() {
         let (_, body) = base_command(&whole.freeze()).unwrap();
         let body = body.unwrap();
         let ranges: Vec<_> = fields(&body).map(|field| field.unwrap().range).collect();
-        // Default messages hold nothing but their required fields.
+        // Default messages contain only their required fields.
         for range in ranges {
             let without = [&body[..range.start], &body[range.end..]].concat();
             let error = Command::decode(number, without.into(), 1000).expect_err(command.name());
@@ -376,17 +377,17 @@ fn every_required_field_is_missed() {
 }
 
 #[test]
-fn a_missing_field_is_named() {
-    // SUBSCRIBE with a topic alone.
+fn error_names_the_missing_field() {
+    // A SUBSCRIBE with only a topic.
     let error = refused(&hex("0000000b 00000007 0804 2203 0a0174"));
-    assert_eq!(error.to_string(), "CommandSubscribe lacks its required field subscription");
+    assert_eq!(error.to_string(), "CommandSubscribe is missing its required field subscription");
     // GET_TOPICS_OF_NAMESPACE whose property has no value.
     let error = refused(&hex("00000013 0000000f 0820 82020a 0801 120161 3203 0a0161"));
-    assert_eq!(error.to_string(), "KeyValue lacks its required field value");
+    assert_eq!(error.to_string(), "KeyValue is missing its required field value");
 }
 
 #[test]
-fn an_unknown_subscription_type_is_not_an_exclusive_one() {
+fn unknown_subscription_type_is_rejected() {
     let mut command = CommandSubscribe { topic: "t".into(), subscription: "s".into(), ..Default::default() };
     for sub_type in [4, -1] {
         command.sub_type = sub_type;
@@ -399,8 +400,8 @@ fn an_unknown_subscription_type_is_not_an_exclusive_one() {
 }
 
 #[test]
-fn what_decoding_takes_is_bounded() {
-    // An id takes six bytes on the wire and a hundred in memory.
+fn field_count_is_bounded() {
+    // A message ID uses six bytes on the wire and a hundred in memory.
     let id = MessageIdData { ledger_id: 1, entry_id: 1, ..Default::default() };
     let command = CommandRedeliverUnacknowledgedMessages {
         consumer_id: 1,
@@ -415,7 +416,7 @@ fn what_decoding_takes_is_bounded() {
 }
 
 #[test]
-fn messages_within_messages_have_a_floor() {
+fn nesting_depth_is_bounded() {
     let mut id = MessageIdData::default();
     for _ in 0..50 {
         id = MessageIdData { first_chunk_message_id: Some(Box::new(id)), ..Default::default() };
@@ -427,8 +428,8 @@ fn messages_within_messages_have_a_floor() {
 }
 
 #[test]
-fn text_must_be_utf_8() {
-    // LOOKUP of the topic ff.
+fn strings_must_be_utf8() {
+    // A LOOKUP whose topic is the byte `\xff`.
     let error = refused(&hex("0000000e 0000000a 0817 ba0105 0a01ff 1001"));
     assert!(matches!(error, DecodeError::Malformed { command: "LOOKUP", .. }), "{error}");
 }
@@ -443,7 +444,7 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
             let mut frame = (4 + command.len() as u32).to_be_bytes().to_vec();
             frame.extend((command.len() as u32).to_be_bytes());
             frame.extend(command);
-            // Every few frames have one bit wrong.
+            // Flip one bit in about a third of the frames.
             if wrong < 80 {
                 let at = usize::from(wrong) % frame.len();
                 frame[at] ^= 1 << (wrong % 8);
@@ -456,15 +457,15 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn no_bytes_bring_it_down(frames in prop::collection::vec(any_frame(), 1..6), cut in 1_usize..40) {
+    fn random_streams_decode_the_same_in_any_split(frames in prop::collection::vec(any_frame(), 1..6), cut in 1_usize..40) {
         let stream = frames.concat();
         let at_once = all_frames([&stream[..]]);
         let in_pieces = all_frames(stream.chunks(cut));
-        prop_assert_eq!(at_once, in_pieces, "how a stream is cut must not matter");
+        prop_assert_eq!(at_once, in_pieces, "the result must not depend on how the stream is split");
     }
 
     #[test]
-    fn entries_pass_through(entry in prop::collection::vec(any::<u8>(), 0..2000), cut in 1_usize..500) {
+    fn entries_are_passed_through_unchanged(entry in prop::collection::vec(any::<u8>(), 0..2000), cut in 1_usize..500) {
         let command: Command = CommandSend { producer_id: 3, sequence_id: 9, ..Default::default() }.into();
         let mut stream = BytesMut::new();
         encode_with_payload(&command, &entry, &mut stream);
@@ -474,7 +475,7 @@ proptest! {
     }
 }
 
-/// The frames of a stream that arrives in pieces, and what ended it, if anything did.
+/// Decodes a stream that arrives in parts. Returns its frames and the error that ended it, if any.
 fn all_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<DecodeError>) {
     let (decoder, mut buffer, mut frames) = (Decoder::default(), BytesMut::new(), Vec::new());
     for piece in pieces {
@@ -491,7 +492,7 @@ fn all_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Op
 }
 
 #[test]
-fn texts_are_written_from_where_they_lie() {
+fn encode_with_strings_matches_regular_encoding() {
     let long = "x".repeat(300);
     for texts in [vec![], vec!["a", "", &long]] {
         let answer = CommandGetTopicsOfNamespaceResponse {

@@ -1,7 +1,7 @@
-//! What a client says of itself every thirty seconds (34), or when it is asked (307).
+//! Heartbeat bodies, which a client sends every 30 seconds (request 34), and its running info (request 307).
 //!
-//! Clients rely on fastjson's conversions: the C++ client writes enum values as ordinals, and the C++ and Go clients write
-//! some numbers as strings.
+//! Clients rely on fastjson's conversions: the C++ client writes enum values as ordinals, and the C++ and Go
+//! clients write some numbers as strings.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -9,68 +9,68 @@ use std::str::FromStr;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// A client with its groups.
+/// A client's heartbeat, which lists its groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Heartbeat {
-    /// The client.
+    /// The client ID.
     #[serde(rename = "clientID")]
     pub client_id: String,
-    /// Its groups of consumers.
+    /// The client's consumer groups.
     #[serde(default)]
     pub consumer_data_set: Vec<ConsumerData>,
-    /// Its groups of producers.
+    /// The client's producer groups.
     #[serde(default)]
     pub producer_data_set: Vec<ProducerData>,
-    /// From 5.x: the subscriptions are left out because they have not changed.
+    /// Since 5.x: whether the subscriptions are omitted because they have not changed.
     #[serde(default)]
     pub without_sub: bool,
 }
 
-/// A group of producers.
+/// A producer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProducerData {
-    /// Its name.
+    /// The group name.
     pub group_name: String,
 }
 
-/// A group of consumers, as one of its members sees it.
+/// A consumer group, as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerData {
-    /// Its name.
+    /// The group name.
     pub group_name: String,
     /// Whether the application or the client library fetches messages.
     #[serde(default)]
     pub consume_type: ConsumeType,
-    /// Whether members share the messages.
+    /// Whether the group uses clustering or broadcasting.
     #[serde(default)]
     pub message_model: MessageModel,
-    /// Where a group begins that has no offset yet.
+    /// The start position for a group without a committed offset.
     #[serde(default)]
     pub consume_from_where: ConsumeFrom,
-    /// Its subscriptions, a topic each.
+    /// The subscriptions, one per topic.
     #[serde(default)]
     pub subscription_data_set: Vec<SubscriptionData>,
 }
 
-/// What a consumer is at; of that, only what it subscribes to is read.
+/// A consumer's running info. Only its subscriptions are decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerRunningInfo {
-    /// Its subscriptions, a topic each.
+    /// The subscriptions, one per topic.
     pub subscription_set: Vec<SubscriptionData>,
 }
 
-/// Whether the members of a group share the messages.
+/// The way in which messages are distributed among the members of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum MessageModel {
-    /// Each message goes to one of them.
+    /// Each message goes to one member.
     #[default]
     Clustering,
-    /// Each message goes to each of them; they keep their offsets themselves.
+    /// Each message goes to every member, and members store their own offsets.
     Broadcasting,
 }
 
@@ -81,13 +81,13 @@ impl<'de> Deserialize<'de> for MessageModel {
     }
 }
 
-/// Who fetches messages. The broker only reports it to admin tools.
+/// The consumer type, push or pull. The broker only reports it to admin tools.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum ConsumeType {
-    /// The application.
+    /// The application fetches messages.
     #[serde(rename = "CONSUME_ACTIVELY")]
     Pull,
-    /// The client library.
+    /// The client library fetches messages.
     #[default]
     #[serde(rename = "CONSUME_PASSIVELY")]
     Push,
@@ -101,17 +101,18 @@ impl<'de> Deserialize<'de> for ConsumeType {
     }
 }
 
-/// Where a group begins that has no offset yet. The client acts on it; here it is shown.
+/// The start position for a group without a committed offset. The client applies it; the broker only reports
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum ConsumeFrom {
-    /// At the end.
+    /// The end of the queue.
     #[default]
     #[serde(rename = "CONSUME_FROM_LAST_OFFSET")]
     LastOffset,
-    /// At the beginning.
+    /// The start of the queue.
     #[serde(rename = "CONSUME_FROM_FIRST_OFFSET")]
     FirstOffset,
-    /// At a time.
+    /// A point in time.
     #[serde(rename = "CONSUME_FROM_TIMESTAMP")]
     Timestamp,
 }
@@ -131,28 +132,28 @@ impl<'de> Deserialize<'de> for ConsumeFrom {
     }
 }
 
-/// A topic and what is wanted of it.
+/// A subscription to a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionData {
-    /// The topic.
+    /// The topic name.
     pub topic: String,
-    /// The expression; of a class filter, the full name of the class.
+    /// The expression or, for a class filter, the fully qualified class name.
     #[serde(default)]
     pub sub_string: String,
-    /// Of a tag expression: the tags.
+    /// The tags of a tag expression.
     #[serde(default)]
     pub tags_set: Vec<String>,
-    /// Of a tag expression: their hashes.
+    /// The hashes of those tags.
     #[serde(default, deserialize_with = "hashes")]
     pub code_set: Vec<i32>,
-    /// The version: a time. The newest is in force.
+    /// The subscription version, a timestamp. The newest version is active.
     #[serde(default, deserialize_with = "number")]
     pub sub_version: i64,
-    /// What the expression is: `TAG`, which it is without saying so, or `SQL92`.
+    /// The expression type: `TAG` (the default) or `SQL92`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expression_type: Option<String>,
-    /// Whether a class filters.
+    /// Whether the subscription uses a class filter.
     #[serde(default)]
     pub class_filter_mode: bool,
 }
@@ -178,7 +179,8 @@ impl Scalar {
         text.parse().map_err(|error| format!("{text:.100} is not a valid number: {error}"))
     }
 
-    /// The enum value with this name, in any case, or with this ordinal. `values` are in Java's order.
+    /// Returns the enum value with this name (case-insensitive) or ordinal. `values` must be in Java's
+    /// declaration order.
     fn one_of<T: Copy>(self, field: &str, values: &[(&str, T)]) -> Result<T, String> {
         let text = self.into_text();
         let found = match text.parse::<usize>() {
@@ -202,7 +204,7 @@ fn hashes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<i32>, D::Err
 }
 
 impl SubscriptionData {
-    /// Whether the expression is of tags.
+    /// Returns whether the expression is a tag expression.
     pub fn is_tag(&self) -> bool {
         self.expression_type.as_deref().is_none_or(|kind| kind.is_empty() || kind == "TAG")
     }
@@ -214,7 +216,7 @@ mod tests {
     use crate::rocketmq::json::from_body;
 
     #[test]
-    fn the_heartbeat_of_4_2_0_is_read() {
+    fn decodes_4_2_0_heartbeat() {
         let body =
             br#"{"clientID":"ip@pid","consumerDataSet":[{"consumeFromWhere":"CONSUME_FROM_FIRST_OFFSET",
             "consumeType":"CONSUME_PASSIVELY","groupName":"CG1","messageModel":"CLUSTERING",
@@ -234,14 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn the_hashes_of_the_go_client_are_read() {
+    fn decodes_go_client_tag_hashes() {
         let body = br#"{"topic":"T","subString":"TagB","codeSet":["2598920","-1"],"subVersion":1}"#;
         assert_eq!(from_body::<SubscriptionData>(body).unwrap().code_set, [2_598_920, -1]);
         assert!(from_body::<SubscriptionData>(br#"{"topic":"T","codeSet":["a"]}"#).is_err());
     }
 
     #[test]
-    fn enum_values_are_read_by_name_or_ordinal() {
+    fn enum_values_decode_by_name_or_ordinal() {
         use {ConsumeFrom as From, ConsumeType as Type, MessageModel as Model};
         let read = |kind: &str, model: &str, from: &str| {
             let body = format!(
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heartbeat_of_a_producer_is_read() {
+    fn decodes_producer_only_heartbeat() {
         let heartbeat: Heartbeat =
             from_body(br#"{"clientID":"c","producerDataSet":[{"groupName":"PG"}],"heartbeatFingerprint":0}"#)
                 .unwrap();
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn fuzz_any_heartbeat_is_read_or_refused() {
+    fn fuzz_heartbeat_decoding_does_not_panic() {
         let seed = br#"{"clientID":"c","consumerDataSet":[{"consumeFromWhere":4,"consumeType":1,"groupName":"g",
             "messageModel":"CLUSTERING","subscriptionDataSet":[{"codeSet":["1",2],"subVersion":"17","topic":"T"}]}]}"#;
         assert_eq!(from_body::<Heartbeat>(seed).unwrap().consumer_data_set[0].group_name, "g");

@@ -1,4 +1,4 @@
-//! Which brokers there are, and which have a topic's queues (105, 106).
+//! Topic route and cluster info bodies (requests 105 and 106).
 
 use std::collections::BTreeMap;
 
@@ -7,93 +7,95 @@ use serde_json::{Map, Value};
 
 use crate::rocketmq::json::to_body;
 
-/// The brokers that have a topic's queues.
+/// A topic's route: the brokers that host its queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteData {
     /// The brokers.
     #[serde(default)]
     pub broker_datas: Vec<BrokerData>,
-    /// By the address of a broker: its filter servers.
+    /// The filter servers of each broker, by broker address.
     #[serde(default)]
     pub filter_server_table: BTreeMap<String, Vec<String>>,
-    /// Of each broker: how many queues.
+    /// The number of queues on each broker.
     #[serde(default)]
     pub queue_datas: Vec<QueueData>,
-    /// What else a name server says: an order of queues, from 5.x how they are mapped.
+    /// Other members from the name server, such as the queue order and, since 5.x, queue mappings.
     #[serde(flatten)]
     pub others: Map<String, Value>,
 }
 
-/// A broker, with its copies.
+/// A broker with its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerData {
-    /// Addresses by id; 0 is the master.
+    /// Addresses by broker ID; 0 is the master.
     pub broker_addrs: BTreeMap<i64, String>,
-    /// Its name.
+    /// The broker name.
     pub broker_name: String,
-    /// Its cluster.
+    /// The cluster name.
     #[serde(default)]
     pub cluster: String,
-    /// What else is said of it, from 5.x.
+    /// Other members, which exist since 5.x.
     #[serde(flatten)]
     pub others: Map<String, Value>,
 }
 
-/// How many queues of a topic a broker has.
+/// The queues of a topic on one broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueData {
-    /// The broker.
+    /// The broker name.
     pub broker_name: String,
-    /// What may be done: 4 read, 2 write, 1 serve as a model for others.
+    /// Permission bits: 4 read, 2 write, 1 inherit (serve as a template for other topics).
     pub perm: i32,
-    /// How many queues are read.
+    /// The number of readable queues.
     pub read_queue_nums: i32,
-    /// How many queues are written.
+    /// The number of writable queues.
     pub write_queue_nums: i32,
-    /// Of no use here. 4.9 and later call it so …
+    /// The topic's system flags under the name used since 4.9. weir does not interpret them.
     #[serde(default)]
     pub topic_sys_flag: i32,
-    /// … and others so. It is written under both names, and weir in front of weir reads both.
+    /// The same flags under their older name. Both names are written, and both are read when weir proxies
+    /// another weir.
     #[serde(default)]
     pub topic_syn_flag: i32,
 }
 
-/// All brokers (106).
+/// The list of all brokers (request 106).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterInfo {
     /// The brokers, by name.
     #[serde(default)]
     pub broker_addr_table: BTreeMap<String, BrokerData>,
-    /// The names of a cluster's brokers.
+    /// The broker names, by cluster.
     #[serde(default)]
     pub cluster_addr_table: BTreeMap<String, Vec<String>>,
 }
 
-/// How the ids of brokers are written where they are keys.
+/// The format of broker IDs that are used as JSON object keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// `"0"`: JSON. Every Java client reads it.
+    /// `"0"`: standard JSON, which every Java client reads.
     Quoted,
-    /// `0`: what name servers before 4.9.4 write, and old Go clients take apart by hand.
+    /// `0`: the format of name servers before 4.9.4, which old Go clients parse by hand.
     Bare,
 }
 
 impl Keys {
-    /// From this version on a client says that it reads JSON: 4.9.4.
+    /// The first client version that is known to read standard JSON: 4.9.4.
     const STANDARD: i32 = 401;
 
-    /// What a name server writes for a client of this version that asked for standard JSON, or did not.
+    /// Returns the format that a name server uses for a client of this version. `standard_only` is set if the
+    /// client requested standard JSON.
     pub fn of(version: i32, standard_only: bool) -> Self {
         if standard_only || version >= Self::STANDARD { Self::Quoted } else { Self::Bare }
     }
 }
 
 impl RouteData {
-    /// Writes it.
+    /// Encodes the route as a response body.
     pub fn to_body(&self, keys: Keys) -> Vec<u8> {
         let brokers: Vec<String> = self.broker_datas.iter().map(|broker| broker.to_json(keys)).collect();
         let queues: Vec<String> = self.queue_datas.iter().map(QueueData::to_json).collect();
@@ -108,7 +110,7 @@ impl RouteData {
 }
 
 impl ClusterInfo {
-    /// Writes it.
+    /// Encodes the cluster info as a response body.
     pub fn to_body(&self, keys: Keys) -> Vec<u8> {
         let brokers = self.broker_addr_table.iter();
         let brokers: Vec<String> =
@@ -143,13 +145,13 @@ impl QueueData {
     }
 }
 
-/// Members that follow others in an object.
+/// Formats members to append to a non-empty JSON object.
 fn members(others: &Map<String, Value>) -> String {
     others.iter().map(|(name, value)| format!(",{}:{value}", json(name))).collect()
 }
 
 fn json<T: Serialize>(value: &T) -> String {
-    String::from_utf8(to_body(value)).expect("JSON is text")
+    String::from_utf8(to_body(value)).expect("JSON is valid UTF-8")
 }
 
 #[cfg(test)]
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_route_of_4_2_0_is_read_and_written() {
+    fn route_of_4_2_0_round_trips() {
         let text = r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:20911"},"brokerName":"broker-a","cluster":"DefaultCluster"}],"filterServerTable":{"127.0.0.1:20911":["127.0.0.1:41145"]},"queueDatas":[{"brokerName":"broker-a","perm":6,"readQueueNums":4,"topicSynFlag":0,"writeQueueNums":4}]}"#;
         assert_eq!(from_body::<RouteData>(text.as_bytes()).unwrap(), route());
         let written = String::from_utf8(route().to_body(Keys::Bare)).unwrap();
@@ -189,31 +191,31 @@ mod tests {
     }
 
     #[test]
-    fn quoted_keys_are_json() {
+    fn quoted_keys_produce_standard_json() {
         let body = route().to_body(Keys::Quoted);
         let value: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(value["brokerDatas"][0]["brokerAddrs"]["0"], "127.0.0.1:20911");
         assert_eq!(value["queueDatas"][0]["topicSysFlag"], 0);
-        // By another weir, for one.
+        // Another weir instance must be able to read it.
         assert_eq!(from_body::<RouteData>(&body).unwrap(), route());
     }
 
     #[test]
-    fn what_is_not_known_is_passed_on() {
+    fn unknown_members_are_preserved() {
         let text = r#"{"brokerDatas":[{"brokerAddrs":{"0":"a:1"},"brokerName":"b","cluster":"C","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[],"orderTopicConf":"b:4"}"#;
         let written = from_body::<RouteData>(text.as_bytes()).unwrap().to_body(Keys::Quoted);
         assert_eq!(String::from_utf8(written).unwrap(), text);
     }
 
     #[test]
-    fn who_gets_which_keys() {
+    fn key_format_depends_on_client_version() {
         assert_eq!(Keys::of(252, false), Keys::Bare);
         assert_eq!(Keys::of(252, true), Keys::Quoted);
         assert_eq!(Keys::of(401, false), Keys::Quoted);
     }
 
     #[test]
-    fn the_brokers_are_read_and_written() {
+    fn cluster_info_round_trips() {
         let text = br#"{"brokerAddrTable":{"broker-a":{"brokerAddrs":{0:"ip:port"},"brokerName":"broker-a","cluster":"C"}},"clusterAddrTable":{"C":["broker-a"]}}"#;
         let info: ClusterInfo = from_body(text).unwrap();
         assert_eq!(info.to_body(Keys::Bare), text);

@@ -1,8 +1,8 @@
-//! Headers in RocketMQ's binary form.
+//! RocketMQ's binary header encoding.
 //!
 //! ```text
 //! i16 code | u8 language | i16 version | i32 opaque | i32 flag
-//! | i32 length, remark | i32 length, fields: (i16 length, name | i32 length, text) …
+//! | i32 length, remark | i32 length, fields: (i16 length, name | i32 length, value) …
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{DecodeError, Encoding, Frame, Language};
 use crate::rocketmq::fields::Fields;
 
-/// Reads a header.
+/// Decodes a header.
 pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, DecodeError> {
     let mut rest = Reader(header);
     let code = i16::from_be_bytes(rest.take("code")?).into();
@@ -40,7 +40,7 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
     Ok(Frame { encoding: Encoding::Binary, code, language, version, opaque, flag, remark, fields, body })
 }
 
-/// What is left of a header.
+/// Cursor over the remaining bytes of a header.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -67,7 +67,7 @@ fn text<'a>(bytes: &'a [u8], what: &'static str) -> Result<&'a str, DecodeError>
     std::str::from_utf8(bytes).map_err(|_where_is_of_no_use| DecodeError::NotUtf8(what))
 }
 
-/// Writes a header; `false` if its numbers or names are too large for this form.
+/// Encodes a header. Returns `false` if its numbers or names are too large for this encoding.
 pub(super) fn encode(frame: &Frame, out: &mut BytesMut) -> bool {
     let (Ok(code), Ok(version)) = (i16::try_from(frame.code), i16::try_from(frame.version)) else {
         return false;
@@ -89,7 +89,7 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) -> bool {
         let Ok(name_length) = i16::try_from(name.len()) else { return false };
         out.put_i16(name_length);
         out.put_slice(name.as_bytes());
-        // Shorter than all of them together, which was checked.
+        // The cast is safe, because the total length of all fields was checked above.
         out.put_u32(text.len() as u32);
         out.put_slice(text.as_bytes());
     }

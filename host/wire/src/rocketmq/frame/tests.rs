@@ -39,7 +39,7 @@ fn check_refused(bytes: &[u8], reason: &str) {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn frames_round_trip() {
     for encoding in [Encoding::Json, Encoding::Binary] {
         let sent = frame(encoding);
         let mut stream = encoded(&sent);
@@ -53,7 +53,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn how_a_stream_is_cut_does_not_matter() {
+fn frame_decodes_when_fed_byte_by_byte() {
     for encoding in [Encoding::Json, Encoding::Binary] {
         let bytes = encoded(&frame(encoding));
         let (decoder, mut stream) = (Decoder::default(), BytesMut::new());
@@ -66,7 +66,7 @@ fn how_a_stream_is_cut_does_not_matter() {
 }
 
 #[test]
-fn a_response_goes_as_its_request_came() {
+fn response_uses_encoding_of_request() {
     for encoding in [Encoding::Json, Encoding::Binary] {
         let response = frame(encoding).response(ResponseCode::TopicNotExist, Some("no".into()));
         assert!(response.is_response() && !response.is_one_way());
@@ -76,7 +76,7 @@ fn a_response_goes_as_its_request_came() {
 }
 
 #[test]
-fn what_is_cut_is_whole_and_can_be_read() {
+fn raw_frame_is_complete_and_decodable() {
     for encoding in [Encoding::Json, Encoding::Binary] {
         let sent = encoded(&frame(encoding));
         let mut stream = sent.clone();
@@ -85,19 +85,19 @@ fn what_is_cut_is_whole_and_can_be_read() {
         let cut = decoder.cut(&mut stream).unwrap().unwrap();
         assert_eq!((&cut[..], stream.len()), (&sent[..], 9));
         assert_eq!(decoder.read(cut.clone()), Ok(frame(encoding)));
-        assert!(decoder.read(cut.slice(..8)).is_err(), "its header is missing");
+        assert!(decoder.read(cut.slice(..8)).is_err(), "the header is missing");
         assert_eq!(decoder.cut(&mut stream), Ok(None));
     }
 }
 
 #[test]
-fn the_head_of_a_frame_that_is_too_large_can_be_read() {
+fn header_of_oversized_frame_can_be_decoded() {
     let whole = frame(Encoding::Json);
     let bytes = encoded(&whole);
     let decoder = Decoder::new(Limits { frame: bytes.len() - 5, ..Limits::default() });
     let mut buffer = bytes.clone();
     assert!(matches!(decoder.cut(&mut buffer), Err(DecodeError::FrameTooLarge { .. })));
-    assert_eq!(buffer, bytes, "nothing was taken off");
+    assert_eq!(buffer, bytes, "the buffer is unchanged");
     let head = bytes.len() - whole.body.len();
     assert_eq!(decoder.head(&bytes[..head - 1]), Ok(None));
     let without_body = Frame { body: Bytes::new(), ..whole };
@@ -105,13 +105,13 @@ fn the_head_of_a_frame_that_is_too_large_can_be_read() {
 }
 
 #[test]
-fn a_code_without_room_in_the_binary_form_goes_as_json() {
+fn code_too_large_for_binary_falls_back_to_json() {
     let large = Frame { code: 200_050, ..frame(Encoding::Binary) };
     assert_eq!(decode_all(&encoded(&large)), Ok(Some(Frame { encoding: Encoding::Json, ..large })));
 }
 
 #[test]
-fn what_is_too_large_is_not_written() {
+fn oversized_frame_is_not_encoded() {
     let large = Frame { body: vec![0; MAX_FRAME].into(), ..frame(Encoding::Json) };
     let mut out = BytesMut::from(&b"before"[..]);
     let error = encode(&large, &mut out).unwrap_err();
@@ -120,7 +120,7 @@ fn what_is_too_large_is_not_written() {
 }
 
 #[test]
-fn headers_that_fastjson_reads_are_read() {
+fn lenient_fastjson_headers_are_accepted() {
     let header = r#" { opaque : "9" , 'code':105, "extFields":{"a":1,"b":true,"c":null,"d":"\u0001\/"},
         "unknown":{"deep":[{}]}, "language":"RUBY2", } "#;
     let read = decode_all(&json_frame(header)).unwrap().unwrap();
@@ -133,49 +133,50 @@ fn headers_that_fastjson_reads_are_read() {
 }
 
 #[test]
-fn lengths_are_checked_as_soon_as_they_come() {
-    check_refused(&[0, 0, 0, 0], "a frame announces 0 bytes; the smallest has 4");
-    check_refused(&[0, 0, 0, 3], "a frame announces 3 bytes; the smallest has 4");
+fn invalid_lengths_are_rejected_immediately() {
+    check_refused(&[0, 0, 0, 0], "a frame declares 0 bytes; the minimum is 4");
+    check_refused(&[0, 0, 0, 3], "a frame declares 3 bytes; the minimum is 4");
     check_refused(
         &[0xff, 0xff, 0xff, 0xff],
-        "a frame announces 4294967295 bytes; at most 16777216 are taken",
+        "a frame declares 4294967295 bytes; the limit is 16777216",
     );
     check_refused(
         &[0x7f, 0xff, 0xff, 0xff],
-        "a frame announces 2147483647 bytes; at most 16777216 are taken",
+        "a frame declares 2147483647 bytes; the limit is 16777216",
     );
-    check_refused(&[0, 0, 0, 9, 0, 0, 0, 6], "a header announces 6 bytes; its frame has room for 5");
-    check_refused(&[0, 0, 0, 9, 2, 0, 0, 5], "a header has the encoding 2; expected 0 (JSON) or 1 (binary)");
-    check_refused(&[0, 16, 0, 0, 0, 15, 0, 0], "a header announces 983040 bytes; at most 262144 are taken");
+    check_refused(&[0, 0, 0, 9, 0, 0, 0, 6], "a header declares 6 bytes, but its frame has only 5");
+    check_refused(&[0, 0, 0, 9, 2, 0, 0, 5], "unknown header encoding 2; expected 0 (JSON) or 1 (binary)");
+    check_refused(&[0, 16, 0, 0, 0, 15, 0, 0], "a header declares 983040 bytes; the limit is 262144");
     assert_eq!(decode_all(&[0, 0, 0]), Ok(None));
     assert_eq!(decode_all(&[0, 0, 0, 9, 0, 0, 0]), Ok(None));
 }
 
 #[test]
-fn other_protocols_are_known() {
-    check_refused(b"GET / HTTP/1.1\r\n", "the peer speaks HTTP, not the RocketMQ remoting protocol");
-    check_refused(&[0x16, 3, 1, 2, 0, 1], "the peer speaks TLS, not the RocketMQ remoting protocol");
+fn http_and_tls_are_recognised() {
+    check_refused(b"GET / HTTP/1.1\r\n", "the peer uses HTTP, not the RocketMQ remoting protocol");
+    check_refused(&[0x16, 3, 1, 2, 0, 1], "the peer uses TLS, not the RocketMQ remoting protocol");
 }
 
 #[test]
-fn what_is_wrong_with_a_json_header_is_said() {
+fn invalid_json_headers_have_specific_errors() {
     check_refused(
         &json_frame("{\"code\":1"),
-        "a header is not JSON: at byte 9: expected a comma or the end of the object, found the end",
+        "a header is not valid JSON: at byte 9: expected a comma or the end of the object, found end \
+             of input",
     );
-    check_refused(&json_frame("[]"), "the whole of a header is [], expected an object");
-    check_refused(&json_frame("{\"code\":1}"), "opaque of a header is missing, expected a number");
+    check_refused(&json_frame("[]"), "invalid header: the top-level value is [], expected an object");
+    check_refused(&json_frame("{\"code\":1}"), "invalid header: opaque is missing, expected a number");
     check_refused(
         &json_frame("{\"code\":1.5,\"opaque\":1}"),
-        "code of a header is 1.5, expected a number of 32 bits",
+        "invalid header: code is 1.5, expected a 32-bit integer",
     );
     check_refused(
         &json_frame("{\"code\":1,\"opaque\":1,\"extFields\":{\"a\":[1]}}"),
-        "extFields of a header is [1], expected an object of texts",
+        "invalid header: extFields is [1], expected an object of strings",
     );
     check_refused(
         &json_frame("{\"code\":1,\"opaque\":1,\"remark\":7}"),
-        "remark of a header is 7, expected a text",
+        "invalid header: remark is 7, expected a string",
     );
     let many: Vec<String> = (0..200).map(|n| format!("\"f{n}\":1")).collect();
     for fields in [&many[..], &many[..130]] {
@@ -185,7 +186,7 @@ fn what_is_wrong_with_a_json_header_is_said() {
 }
 
 #[test]
-fn what_is_wrong_with_a_binary_header_is_said() {
+fn invalid_binary_headers_have_specific_errors() {
     #[track_caller]
     fn check(header: &[u8], reason: &str) {
         let mut bytes = vec![0, 0, 0, 4 + header.len() as u8, 1, 0, 0, header.len() as u8];
@@ -194,14 +195,14 @@ fn what_is_wrong_with_a_binary_header_is_said() {
     }
     let head = [0, 105, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0];
     let with = |rest: &[u8]| [&head[..], rest].concat();
-    check(&head[..12], "a binary header is cut short in its flag");
-    check(&with(&[0, 0, 0]), "a binary header is cut short in its remark");
-    check(&with(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]), "a binary header is cut short in its remark");
+    check(&head[..12], "a binary header is truncated in its flag");
+    check(&with(&[0, 0, 0]), "a binary header is truncated in its remark");
+    check(&with(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]), "a binary header is truncated in its remark");
     check(&with(&[0, 0, 0, 1, 0xff, 0, 0, 0, 0]), "the remark of a binary header is not UTF-8");
-    check(&with(&[0, 0, 0, 0, 0, 0, 0, 1]), "a binary header is cut short in its fields");
-    check(&with(&[0, 0, 0, 0, 0, 0, 0, 0, 7]), "1 bytes follow a binary header within its length");
-    check(&with(&[0, 0, 0, 0, 0, 0, 0, 2, 0, 1]), "a binary header is cut short in its field name");
-    check(&with(&[0, 0, 0, 0, 0, 0, 0, 3, 0, 1, 97]), "a binary header is cut short in its field");
+    check(&with(&[0, 0, 0, 0, 0, 0, 0, 1]), "a binary header is truncated in its fields");
+    check(&with(&[0, 0, 0, 0, 0, 0, 0, 0, 7]), "a binary header has 1 trailing bytes");
+    check(&with(&[0, 0, 0, 0, 0, 0, 0, 2, 0, 1]), "a binary header is truncated in its field name");
+    check(&with(&[0, 0, 0, 0, 0, 0, 0, 3, 0, 1, 97]), "a binary header is truncated in its field");
     check(
         &with(&[0, 0, 0, 0, 0, 0, 0, 8, 0, 1, 97, 0, 0, 0, 1, 0xff]),
         "the field of a binary header is not UTF-8",
@@ -224,7 +225,7 @@ fn what_is_wrong_with_a_binary_header_is_said() {
 }
 
 #[test]
-fn fuzz_any_stream_is_frames_or_refused() {
+fn fuzz_streams_decode_the_same_in_any_split() {
     let seeds = [
         encoded(&frame(Encoding::Json)).to_vec(),
         encoded(&frame(Encoding::Binary)).to_vec(),
@@ -235,16 +236,16 @@ fn fuzz_any_stream_is_frames_or_refused() {
     fuzz(&seeds, |bytes, dice| {
         let at_once = all_frames([bytes]);
         let in_pieces = all_frames(bytes.chunks(1 + dice.below(40)));
-        assert_eq!(at_once, in_pieces, "how a stream is cut must not matter");
+        assert_eq!(at_once, in_pieces, "the result must not depend on how the stream is split");
         for read in at_once.0 {
             let again = decode_all(&encoded(&read)).unwrap().unwrap();
-            // Two fields of one name are one in JSON.
+            // Fields are not compared, because JSON merges duplicate names.
             assert_eq!((again.code, again.opaque, &again.body), (read.code, read.opaque, &read.body));
         }
     });
 }
 
-/// The frames of a stream that arrives in pieces, and what ended it, if anything did.
+/// Decodes a stream that arrives in parts. Returns its frames and the error that ended it, if any.
 fn all_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<DecodeError>) {
     let (decoder, mut buffer, mut frames) = (Decoder::default(), BytesMut::new(), Vec::new());
     for piece in pieces {

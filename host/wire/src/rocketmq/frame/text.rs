@@ -1,4 +1,4 @@
-//! Headers as JSON.
+//! RocketMQ's JSON header encoding.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
@@ -8,11 +8,10 @@ use super::{DecodeError, Encoding, Frame, Language, lossy};
 use crate::rocketmq::fields::Fields;
 use crate::rocketmq::json::{JsonError, Reader};
 
-/// What a header has beside its fields, and what others may add.
+/// Allowance for the members of a header other than its fields, including unknown ones.
 const MEMBERS: usize = 64;
 
-/// Reads a header. Members that nobody knows are passed over; what may be missing is language, version, flag,
-/// remark and fields.
+/// Decodes a header. Unknown members are ignored. Language, version, flag, remark and fields are optional.
 pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, DecodeError> {
     let too_many = |error| match error {
         DecodeError::Json(JsonError::TooMany { .. }) => DecodeError::TooManyFields { limit },
@@ -21,7 +20,7 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
     let header = lossy(header);
     let mut reader = Reader::of_text(&header, limit + MEMBERS);
     if !reader.is_at_object() {
-        return Err(member("the whole", &reader.value(0)?, "an object"));
+        return Err(member("the top-level value", &reader.value(0)?, "an object"));
     }
     let (mut code, mut opaque) = (None, None);
     let (mut version, mut flag, mut language, mut remark) = (None, None, Language::Java, None);
@@ -43,7 +42,7 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
                 remark = match reader.value(1)? {
                     Value::Null => None,
                     Value::String(text) => Some(text),
-                    other => return Err(member("remark", &other, "a text")),
+                    other => return Err(member("remark", &other, "a string")),
                 }
             }
             "extFields" => fields = read_fields(reader, limit)?,
@@ -86,7 +85,7 @@ fn read_fields(reader: &mut Reader<'_>, limit: usize) -> Result<Fields, DecodeEr
                     return Ok(());
                 }
                 other @ (Value::Array(_) | Value::Object(_)) => {
-                    return Err(member("extFields", &other, "an object of texts"));
+                    return Err(member("extFields", &other, "an object of strings"));
                 }
             },
         };
@@ -99,7 +98,7 @@ fn read_fields(reader: &mut Reader<'_>, limit: usize) -> Result<Fields, DecodeEr
     Ok(fields)
 }
 
-/// `None` where it may be missing.
+/// Parses a 32-bit integer member. Returns `None` for `null`.
 fn number(name: &'static str, value: &Value) -> Result<Option<i32>, DecodeError> {
     let number = match value {
         Value::Null => return Ok(None),
@@ -107,7 +106,7 @@ fn number(name: &'static str, value: &Value) -> Result<Option<i32>, DecodeError>
         Value::String(text) => text.parse().ok(),
         _ => None,
     };
-    number.map(Some).ok_or_else(|| member(name, value, "a number of 32 bits"))
+    number.map(Some).ok_or_else(|| member(name, value, "a 32-bit integer"))
 }
 
 fn member(name: &'static str, found: &Value, expected: &'static str) -> DecodeError {
@@ -115,7 +114,7 @@ fn member(name: &'static str, found: &Value, expected: &'static str) -> DecodeEr
     DecodeError::Member { name, found, expected }
 }
 
-/// Writes a header, its members in alphabetical order, as 4.2.0 does.
+/// Encodes a header with its members in alphabetical order, as 4.2.0 does.
 pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
     out.put_slice(b"{\"code\":");
     put_number(frame.code, out);
@@ -151,7 +150,7 @@ fn put_number(number: i32, out: &mut BytesMut) {
 }
 
 fn put_text(text: &str, out: &mut BytesMut) {
-    // Nearly all of them: names and numbers.
+    // Fast path for strings that need no escaping, such as names and numbers.
     if text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
         out.reserve(text.len() + 2);
         out.put_u8(b'"');
@@ -163,5 +162,5 @@ fn put_text(text: &str, out: &mut BytesMut) {
 }
 
 fn put(value: &(impl Serialize + ?Sized), out: &mut BytesMut) {
-    serde_json::to_writer(out.writer(), value).expect("texts and numbers are JSON, and memory takes them");
+    serde_json::to_writer(out.writer(), value).expect("serialising a string or number to memory cannot fail");
 }

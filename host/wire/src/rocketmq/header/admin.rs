@@ -3,11 +3,11 @@
 use super::header;
 
 header! {
-    /// A consumer group to delete (207).
+    /// A request to delete a consumer group (207).
     DeleteGroup {
-        /// The group.
+        /// The consumer group.
         group_name: String = "groupName",
-        /// Whether its offsets are deleted too.
+        /// Whether the group's offsets are deleted too.
         clean_offset: Option<bool> = "cleanOffset",
         /// The name of `clean_offset` in 4.9.
         remove_offset: Option<bool> = "removeOffset",
@@ -15,35 +15,35 @@ header! {
 }
 
 header! {
-    /// A producer group (204).
+    /// A request that names a producer group (204).
     ProducerGroup {
-        /// The group.
+        /// The producer group.
         producer_group: String = "producerGroup",
     }
 }
 
 header! {
-    /// A consumer group (343, 345, 352).
+    /// A request that names a consumer group (343, 345, 352).
     NamedGroup {
-        /// The group.
+        /// The consumer group.
         group: String = "group",
     }
 }
 
 header! {
-    /// A cluster (224).
+    /// A request that names a cluster (224).
     Cluster {
-        /// Its name.
+        /// The cluster name.
         cluster: String = "cluster",
     }
 }
 
 header! {
-    /// A traffic statistic (315).
+    /// A request for a traffic statistic (315).
     ViewStats {
-        /// Which statistic, such as `TOPIC_PUT_NUMS`.
+        /// The name of the statistic, such as `TOPIC_PUT_NUMS`.
         stats_name: String = "statsName",
-        /// Its subject: a topic, `topic@group` or the cluster.
+        /// The subject of the statistic: a topic, `topic@group` or the cluster.
         stats_key: String = "statsKey",
     }
 }

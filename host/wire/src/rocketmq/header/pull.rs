@@ -1,73 +1,73 @@
-//! Pulling messages.
+//! Pull request and response headers.
 
 use super::header;
 
 header! {
-    /// Messages of a queue from an offset on.
+    /// A request for the messages of a queue from an offset.
     PullMessage {
-        /// The group.
+        /// The consumer group.
         consumer_group: String = "consumerGroup",
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The queue.
+        /// The queue ID.
         queue_id: i32 = "queueId",
-        /// The first offset that is wanted.
+        /// The offset to start at.
         queue_offset: i64 = "queueOffset",
-        /// How many messages at most.
+        /// The maximum number of messages to return.
         max_msg_nums: i32 = "maxMsgNums",
-        /// See the constants of this type.
+        /// Flags; see the constants of this type.
         sys_flag: i32 = "sysFlag",
-        /// The offset that the group has reached in this queue.
+        /// The group's consumed offset in this queue.
         commit_offset: i64 = "commitOffset",
-        /// How long it may wait for a message, in milliseconds.
+        /// The long-poll timeout in milliseconds.
         suspend_timeout_millis: i64 = "suspendTimeoutMillis",
-        /// The expression, if it is sent along.
+        /// The expression, if the request includes it.
         subscription: Option<String> = "subscription",
-        /// The version of the subscription: a time.
+        /// The subscription version, a timestamp.
         sub_version: i64 = "subVersion",
-        /// What the expression is: `TAG`, which it is without saying so, or `SQL92`.
+        /// The expression type: `TAG` (the default) or `SQL92`.
         expression_type: Option<String> = "expressionType",
-        /// From 5.x: how many bytes at most. The first message is sent whatever its size.
+        /// Since 5.x: the maximum response size in bytes. The first message is sent regardless of its size.
         max_msg_bytes: Option<i32> = "maxMsgBytes",
     }
 }
 
 impl PullMessage {
-    /// The name of `queue_offset`.
+    /// The wire name of `queue_offset`.
     pub const QUEUE_OFFSET: &str = "queueOffset";
 
-    /// `commit_offset` is to be stored.
+    /// Flag: store `commit_offset`.
     pub const COMMIT_OFFSET: i32 = 1;
-    /// It may wait for a message.
+    /// Flag: wait for messages (long polling).
     pub const SUSPEND: i32 = 2;
-    /// `subscription` is to be used.
+    /// Flag: use `subscription`.
     pub const SUBSCRIPTION: i32 = 4;
-    /// A class filters.
+    /// Flag: the subscription uses a class filter.
     pub const CLASS_FILTER: i32 = 8;
-    /// It comes from the lite pull consumer.
+    /// Flag: the request comes from the lite pull consumer.
     pub const LITE_PULL: i32 = 16;
 
-    /// Whether its flags have one of these.
+    /// Returns whether any bit of `flag` is set.
     pub fn has(&self, flag: i32) -> bool {
         self.sys_flag & flag != 0
     }
 
-    /// The size limit of the response: the client's, but no more than the server's `limit`.
+    /// Returns the size limit of the response: the client's limit, capped at the server's `limit`.
     pub fn max_bytes(&self, limit: usize) -> usize {
         self.max_msg_bytes.map_or(limit, |bytes| usize::try_from(bytes).unwrap_or(0).min(limit))
     }
 }
 
 header! {
-    /// Where the next pull goes on.
+    /// The response header of a pull.
     PullResult {
-        /// Which broker to ask next; 0: the master.
+        /// The broker ID to pull from next; 0 is the master.
         suggest_which_broker_id: i64 = "suggestWhichBrokerId",
-        /// The offset behind all that was looked at, wanted or not.
+        /// The offset after all scanned messages, whether or not they matched.
         next_begin_offset: i64 = "nextBeginOffset",
         /// The offset of the queue's first message.
         min_offset: i64 = "minOffset",
-        /// The offset that the queue's next message will have.
+        /// The offset that the queue's next message will get.
         max_offset: i64 = "maxOffset",
     }
 }

@@ -1,43 +1,43 @@
-//! Sending a message, or several.
+//! Send request and response headers.
 
 use super::{Header, header};
 use crate::rocketmq::RequestCode;
 use crate::rocketmq::fields::{FieldError, Fields};
 
 header! {
-    /// A message, or several: its names on the wire are long with [`RequestCode::SendMessage`], and letters
-    /// with the two others.
+    /// A request to send a message or a batch. The wire names are long for [`RequestCode::SendMessage`], and
+    /// single letters for the other two send codes.
     SendMessage {
-        /// The producer's group.
+        /// The producer group.
         producer_group: String = "producerGroup",
-        /// The topic.
+        /// The topic name.
         topic: String = "topic",
-        /// The topic that a new one is made like.
+        /// The template topic for auto-creation.
         default_topic: String = "defaultTopic",
-        /// How many queues a new topic gets at most.
+        /// The maximum number of queues of an auto-created topic.
         default_topic_queue_nums: i32 = "defaultTopicQueueNums",
-        /// The queue; a negative one leaves it to the broker.
+        /// The queue ID; a negative value lets the broker choose.
         queue_id: i32 = "queueId",
         /// See [`sys_flag`](crate::rocketmq::message::sys_flag).
         sys_flag: i32 = "sysFlag",
-        /// When the producer made it, in milliseconds since 1970.
+        /// The producer's creation time, in milliseconds since the Unix epoch.
         born_timestamp: i64 = "bornTimestamp",
-        /// The user's own bits.
+        /// Application-defined flags.
         flag: i32 = "flag",
         /// See [`properties`](crate::rocketmq::properties).
         properties: Option<String> = "properties",
-        /// How often it was consumed before.
+        /// The number of earlier deliveries.
         reconsume_times: Option<i32> = "reconsumeTimes",
-        /// Of no use here.
+        /// Ignored by weir.
         unit_mode: Option<bool> = "unitMode",
-        /// After how many times it is given up.
+        /// The number of redeliveries after which the message is dead-lettered.
         max_reconsume_times: Option<i32> = "maxReconsumeTimes",
         /// Whether the body is a [`batch`](crate::rocketmq::batch).
         batch: Option<bool> = "batch",
     }
 }
 
-/// The letters of the names that they stand for.
+/// The one-letter wire names and their long equivalents.
 const LETTERS: [(&str, &str); 13] = [
     ("a", "producerGroup"),
     ("b", "topic"),
@@ -55,10 +55,10 @@ const LETTERS: [(&str, &str); 13] = [
 ];
 
 impl SendMessage {
-    /// Reads the header of a request of this code.
+    /// Parses the header of a send request with this code.
     ///
     /// # Errors
-    /// When a field is missing or malformed; the error has its long name.
+    /// When a field is missing or malformed. The error uses the field's long name.
     pub fn of(code: RequestCode, fields: &Fields) -> Result<Self, FieldError> {
         match code {
             RequestCode::SendMessageV2 | RequestCode::SendBatchMessage => Self::read(&Self::long(fields)),
@@ -66,7 +66,7 @@ impl SendMessage {
         }
     }
 
-    /// Writes the header with names of one letter.
+    /// Converts the header to fields with one-letter names.
     pub fn write_letters(&self) -> Fields {
         let mut letters = Fields::new();
         let long = self.write();
@@ -79,28 +79,28 @@ impl SendMessage {
     }
 
     fn long(fields: &Fields) -> Fields {
-        let mut long = Fields::new();
+        let mut expanded = Fields::new();
         for (letter, name) in LETTERS {
             if let Some(text) = fields.get(letter) {
-                long.push(name, text);
+                expanded.push(name, text);
             }
         }
-        long
+        expanded
     }
 }
 
 header! {
-    /// Where a message was put.
+    /// The response header of a send.
     SendResult {
-        /// The message's id; of a batch all of them, with commas between.
+        /// The message ID or, for a batch, all IDs separated by commas.
         msg_id: String = "msgId",
-        /// The queue.
+        /// The queue ID.
         queue_id: i32 = "queueId",
-        /// Its offset in the queue; of a batch that of the first.
+        /// The queue offset of the message, or of the first message of a batch.
         queue_offset: i64 = "queueOffset",
-        /// Clients read it without looking whether it is there.
+        /// The broker's region. Clients read it without checking that it is present.
         region: String = "MSG_REGION",
-        /// The same.
+        /// Whether tracing is enabled. Clients read it without checking that it is present.
         trace_on: bool = "TRACE_ON",
     }
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_say_the_same() {
+    fn long_and_short_names_are_equivalent() {
         let header = SendMessage {
             producer_group: "PG".into(),
             topic: "T".into(),
@@ -131,7 +131,7 @@ mod tests {
         for code in [RequestCode::SendMessageV2, RequestCode::SendBatchMessage] {
             assert_eq!(SendMessage::of(code, &letters).as_ref(), Ok(&header));
             let error = SendMessage::of(code, &long).unwrap_err();
-            assert_eq!(error.to_string(), "the header lacks producerGroup, expected a text");
+            assert_eq!(error.to_string(), "header field producerGroup is missing, expected a string");
         }
     }
 }

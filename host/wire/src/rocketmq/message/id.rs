@@ -1,24 +1,24 @@
-//! The id of a message by where it lies: a broker's address, and a physical offset, in capital hexadecimal
-//! digits.
+//! Offset message IDs: a broker's address and a physical offset, as upper-case hexadecimal digits.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-/// Where a message lies.
+/// A broker-assigned message ID, which identifies where the message is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MessageId {
-    /// The broker that stores it.
+    /// The broker that stores the message.
     pub store_host: SocketAddr,
-    /// Where it lies there.
+    /// The position of the message in that broker's store.
     pub physical_offset: i64,
 }
 
-/// A text is not the id of a message.
+/// Error returned when a string is not a message ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{found:?} is no message id; expected 32 hexadecimal digits, or 56 of a broker with an IPv6 address")]
+#[error("{found:?} is not a message id; expected 32 hexadecimal digits, or 56 for a broker with an IPv6 \
+     address")]
 pub struct BadMessageId {
-    /// The text, cut to 100 characters.
+    /// The string, truncated to 100 characters.
     pub found: String,
 }
 
@@ -68,13 +68,13 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_those_of_rocketmq() {
+    fn id_format_matches_rocketmq() {
         check("127.0.0.1:20911", 386, "7F000001000051AF0000000000000182");
         check("[::1]:10911", 0, "0000000000000000000000000000000100002A9F0000000000000000");
     }
 
     #[test]
-    fn what_is_no_id_is_refused() {
+    fn malformed_ids_are_rejected() {
         let long = "0".repeat(200);
         for text in [
             "",
@@ -85,7 +85,7 @@ mod tests {
             &long,
         ] {
             let error = text.parse::<MessageId>().unwrap_err();
-            assert!(error.to_string().contains("is no message id"), "{error}");
+            assert!(error.to_string().contains("is not a message id"), "{error}");
         }
     }
 }

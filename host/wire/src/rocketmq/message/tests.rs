@@ -29,7 +29,7 @@ fn encoded(message: &Message<'_>) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn messages_round_trip() {
     let v6 = "[2001:db8::1]:10911".parse().unwrap();
     for (born_host, store_host, flags) in
         [(v6, message().store_host, 0x10), (message().born_host, v6, 0x20), (v6, v6, 0x30)]
@@ -54,7 +54,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn the_messages_of_a_pull_are_cut_apart() {
+fn pull_body_is_split_into_messages() {
     let second = Message { queue_offset: 6, body: b"", ..message() };
     let parts = [encoded(&message()), encoded(&second)];
     let whole = Bytes::from(parts.concat());
@@ -66,7 +66,7 @@ fn the_messages_of_a_pull_are_cut_apart() {
 }
 
 #[test]
-fn the_places_of_offsets_are_right() {
+fn offset_positions_match_encoding() {
     let bytes = encoded(&message());
     assert_eq!(Message::queue_offset_of(&bytes), Some(5));
     let at = |at: usize| i64::from_be_bytes(*bytes[at..].first_chunk().unwrap());
@@ -75,7 +75,7 @@ fn the_places_of_offsets_are_right() {
 }
 
 #[test]
-fn a_topic_of_5_x_may_be_longer() {
+fn decodes_5_x_format_with_long_topic() {
     let mut bytes = encoded(&message());
     bytes[4..8].copy_from_slice(&MAGIC_V2.to_be_bytes());
     let topic = bytes.len() - 2 - 10 - 12 - 1;
@@ -94,41 +94,41 @@ fn check_refused(change: impl FnOnce(&mut Vec<u8>), reason: &str) {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn malformed_messages_have_specific_errors() {
     check_refused(
         |bytes| bytes[4] = 0,
-        "a message begins with the magic 00a320a7; expected daa320a7 or daa320ab",
+        "a message has the magic number 00a320a7; expected daa320a7 or daa320ab",
     );
-    check_refused(|bytes| bytes[3] = 3, "a message is cut short in its size");
-    check_refused(|bytes| bytes.truncate(50), "a message is cut short in its size");
-    check_refused(|bytes| bytes[0] = 0x80, "a message is cut short in its size");
-    check_refused(|bytes| bytes[84] = 0x80, "a message is cut short in its body");
-    check_refused(|bytes| bytes[95] = 0xff, "a message is cut short in its topic");
-    check_refused(|bytes| bytes[108] = 0xff, "a message is cut short in its properties");
+    check_refused(|bytes| bytes[3] = 3, "a message is truncated in its size");
+    check_refused(|bytes| bytes.truncate(50), "a message is truncated in its size");
+    check_refused(|bytes| bytes[0] = 0x80, "a message is truncated in its size");
+    check_refused(|bytes| bytes[84] = 0x80, "a message is truncated in its body");
+    check_refused(|bytes| bytes[95] = 0xff, "a message is truncated in its topic");
+    check_refused(|bytes| bytes[108] = 0xff, "a message is truncated in its properties");
     check_refused(|bytes| bytes[96] = 0xff, "the topic of a message is not UTF-8");
-    check_refused(|bytes| bytes[52] = 1, "a host of a message has the port 16813314");
+    check_refused(|bytes| bytes[52] = 1, "a host in a message has the invalid port 16813314");
     check_refused(
         |bytes| bytes[90] ^= 1,
-        "a message's body has the checksum 1d882041, its message says 20e809f1",
+        "a message's body has the checksum 1d882041, but the message declares 20e809f1",
     );
     let longer = |bytes: &mut Vec<u8>| {
         bytes.push(0);
         bytes[3] += 1;
     };
-    check_refused(longer, "a message of 121 bytes holds 120");
+    check_refused(longer, "a message declares 121 bytes, but its fields have 120");
 }
 
 #[test]
-fn what_is_too_long_is_not_written() {
+fn oversized_fields_are_not_encoded() {
     let long = "x".repeat(40_000);
     for (sent, reason) in [
         (
             Message { topic: &long[..128], ..message() },
-            "the topic of a message has 128 bytes; at most 127 are taken",
+            "the topic field of a message has 128 bytes; the limit is 127",
         ),
         (
             Message { properties: &long, ..message() },
-            "the properties of a message has 40000 bytes; at most 32767 are taken",
+            "the properties field of a message has 40000 bytes; the limit is 32767",
         ),
     ] {
         let mut out = BytesMut::new();
@@ -138,7 +138,7 @@ fn what_is_too_long_is_not_written() {
 }
 
 #[test]
-fn what_follows_a_bad_message_is_not_read() {
+fn iteration_stops_after_malformed_message() {
     let mut bytes = [encoded(&message()), encoded(&message()), encoded(&message())].concat();
     bytes[120 + 4] = 0;
     let read: Vec<_> = messages(&bytes).collect();
@@ -147,7 +147,7 @@ fn what_follows_a_bad_message_is_not_read() {
 }
 
 #[test]
-fn fuzz_any_message_is_read_or_refused() {
+fn fuzz_decoded_messages_round_trip() {
     let v6 = Message { born_host: "[::1]:1".parse().unwrap(), ..message() };
     let seeds = [encoded(&message()), encoded(&v6), [encoded(&message()), encoded(&v6)].concat()];
     fuzz(&seeds, |bytes, _| {
