@@ -1,7 +1,7 @@
-//! How long a start takes with a million topics, each with four properties: the store, then the broker, with the
-//! index that listings are answered from.
+//! Start-up benchmark: opens the store, the broker and the listing index with a million topics of four
+//! properties each.
 //!
-//! Run by `make bench`; exits with 1 when the bar is not held.
+//! Run by `make bench`. Exits with 1 if the target is missed.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -16,17 +16,17 @@ use weir_broker::{
 };
 use weir_extension::Extensions;
 
-/// weir's own.
+/// The allocator that the weir binary uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TOPICS: u64 = 1_000_000;
 const BAR: Duration = Duration::from_secs(3);
 
-/// How many records are written together.
+/// Records per write.
 const TOGETHER: u64 = 10_000;
 
-/// No message is read here.
+/// Stub decoder: this benchmark reads no messages.
 struct Nothing;
 
 impl EntryDecoder for Nothing {
@@ -35,15 +35,15 @@ impl EntryDecoder for Nothing {
     }
 
     fn open(&self, _: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError> {
-        Err(DecodeError("nothing is opened".to_owned()))
+        Err(DecodeError("the stub decoder cannot decode entries".to_owned()))
     }
 
     fn open_whole(&self, _: &Bytes, _: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError> {
-        Err(DecodeError("nothing is opened".to_owned()))
+        Err(DecodeError("the stub decoder cannot decode entries".to_owned()))
     }
 
     fn publish_time(&self, _: &Bytes) -> Result<u64, DecodeError> {
-        Err(DecodeError("nothing is opened".to_owned()))
+        Err(DecodeError("the stub decoder cannot decode entries".to_owned()))
     }
 
     fn head(&self, _: &Bytes) -> Head {
@@ -64,7 +64,7 @@ fn open(store: &Store) -> (Arc<Broker>, Arc<Index>) {
     (broker.expect("the broker opens"), index)
 }
 
-/// Writes the records as the broker does, but many at once: one by one, each waits for the disk.
+/// Writes topic records in the broker's format, but in batches, because each write waits for the disk.
 fn fill(store: &Store) {
     let records = store.records();
     for first in (0..TOPICS).step_by(TOGETHER as usize) {
@@ -80,20 +80,21 @@ fn fill(store: &Store) {
     }
 }
 
-/// The processor time of this process so far, in seconds: on a busy machine it says more than the clock.
+/// Returns the CPU time of this process in seconds. On a busy machine it is more reliable than wall-clock
+/// time.
 fn processor_time() -> f64 {
     const TICKS_A_SECOND: f64 = 100.0;
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // Behind the name, which may hold anything: user and system time are the 12th and 13th.
+    // User and system time are fields 12 and 13 after the process name, which may contain any character.
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS_A_SECOND
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let _entered = runtime.enter();
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("store");
     let options = weir_store::Options::default;
     {
@@ -103,7 +104,8 @@ fn main() -> ExitCode {
         fill(&store);
     }
     let closed = Instant::now();
-    // The engine lets go of its folder a moment after it is dropped: the time of the try that opens it counts.
+    // The storage engine releases its directory shortly after it is dropped. Only the successful attempt is
+    // timed.
     let (begun, spent, store) = loop {
         let (begun, spent) = (Instant::now(), processor_time());
         match Store::open(&path, options()) {
@@ -114,12 +116,12 @@ fn main() -> ExitCode {
     let opened = begun.elapsed();
     let (broker, index) = open(&store);
     let (took, spent) = (begun.elapsed(), processor_time() - spent);
-    let (bytes, topics) = index.memory(&NamespaceName::new("public/default").expect("it is a name"));
+    let (bytes, topics) = index.memory(&NamespaceName::new("public/default").expect("the namespace name is valid"));
     println!(
-        "{topics} topics: store and broker open in {took:?} ({opened:?} the store; {spent:.1} s of processor time), \
-         bar {BAR:?}; their index takes {bytes} bytes"
+        "{topics} topics: store and broker opened in {took:?} (store {opened:?}; CPU time {spent:.1} \
+             s), target {BAR:?}; index size {bytes} bytes"
     );
     runtime.block_on(broker.drain());
-    assert_eq!(topics, TOPICS, "all are there");
+    assert_eq!(topics, TOPICS, "all topics are indexed");
     if took <= BAR { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,4 +1,4 @@
-//! The broker: opening it on a store, and the calls that concern more than one topic.
+//! The broker: start-up, shutdown, and operations that span topics.
 
 mod idle;
 #[cfg(test)]
@@ -40,38 +40,41 @@ use crate::subscription::{MAX_READ_BYTES, MAX_READ_ENTRIES, Steps};
 use crate::topic::{End, Engine, Topic};
 use crate::unused;
 
-/// What may be chosen.
+/// Broker configuration.
 #[derive(Clone, Debug)]
 pub struct BrokerOptions {
-    /// The cluster's name, as Pulsar's admin shows it; producers' generated names begin with it.
+    /// The cluster name shown by Pulsar's admin API. Generated producer names start with it.
     pub cluster: String,
-    /// Topics come into being when a client first uses them. Pulsar: `allowAutoTopicCreation`.
+    /// Whether a topic is auto-created when a client first uses it. Pulsar: `allowAutoTopicCreation`.
     pub auto_create_topics: bool,
-    /// The largest entry that is taken, in bytes. Pulsar: `maxMessageSize`.
+    /// Maximum entry size in bytes. Pulsar: `maxMessageSize`.
     pub max_message_size: usize,
-    /// The most partitions that a topic may have. Pulsar: `maxNumPartitionsPerPartitionedTopic`.
+    /// Maximum number of partitions per topic. Pulsar: `maxNumPartitionsPerPartitionedTopic`.
     pub max_partitions: u32,
-    /// A message that a filter broke on is judged again after this long, then after twice as long, …
+    /// Initial backoff before a message on which a filter failed is evaluated again. It doubles with each
+    /// attempt.
     pub withhold_first_pause: Duration,
-    /// … up to this.
+    /// Maximum backoff for a withheld message.
     pub withhold_longest_pause: Duration,
-    /// When so many messages of a subscription are withheld, nothing new is read for it until one is not.
+    /// Maximum number of withheld messages per subscription. At the limit, the dispatcher reads no new
+    /// entries.
     pub max_withheld: usize,
-    /// A message that was withheld is set aside after so many tries; 0: never.
+    /// Number of failed attempts after which a withheld message is quarantined. 0 disables quarantine.
     pub quarantine_after: u32,
-    /// So many messages of a subscription may be set aside; when one more is to be, nothing new is read for it.
+    /// Maximum number of quarantined messages per subscription. If another message is due for quarantine at
+    /// the limit, the dispatcher reads no new entries.
     pub max_quarantined: usize,
-    /// Bytes of entries that are in memory for one connection, from before they are read until they are
-    /// written to it; then nothing is read for its consumers. One read, of an entry of `max_message_size`
-    /// at least, is always allowed.
+    /// Memory budget per connection, in bytes, for entries from before they are read until they are written
+    /// to the socket. When it is exhausted, nothing is read for the connection's consumers. One read, large
+    /// enough for an entry of `max_message_size`, is always allowed.
     pub pending_deliveries: usize,
-    /// The same for all connections together.
+    /// Memory budget for the pending deliveries of all connections, in bytes.
     pub all_deliveries: usize,
-    /// How long acknowledged messages are kept.
+    /// Retention of acknowledged messages.
     pub retention: Retention,
-    /// What goes to the object store, if the store has one.
+    /// Offload settings. They apply only if an object store is configured.
     pub offload: OffloadOptions,
-    /// What holds for topics of which neither their own nor their namespace's policy says otherwise.
+    /// Defaults for settings that neither the topic policy nor the namespace policy specifies.
     pub rule: TopicRule,
 }
 
@@ -96,11 +99,11 @@ impl Default for BrokerOptions {
     }
 }
 
-/// The broker. All methods may be called from async code: what blocks runs on blocking threads.
+/// The embedded broker. All methods may be called from async code; blocking work runs on blocking threads.
 ///
-/// Topics are loaded when they are first asked for, and stay loaded: at a hundred times the topics in use,
-/// a hundred times the memory (some kilobytes each, and a cursor's for each subscription). The others are loaded now and
-/// then, one at a time, to be looked after.
+/// A topic is loaded on first use and stays loaded, so memory grows linearly with the topics in use: a few
+/// kilobytes each, plus a cursor per subscription. Other topics are loaded periodically, one at a time, for
+/// maintenance.
 pub struct Broker {
     inner: Arc<Inner>,
 }
@@ -109,15 +112,15 @@ struct Inner {
     catalogue: Catalogue,
     engine: Arc<Engine>,
     removal: Removal,
-    /// Lock order: `changing`, `loaded`, whatever a topic locks.
+    /// Serializes metadata changes. Held across disk I/O, on blocking threads.
     ///
-    /// Held on blocking threads, across the disk: one changes what exists at a time.
+    /// Lock order: `change_lock`, `loaded`, then a topic's locks.
     changing: Mutex<()>,
-    /// One, for the next change of those that clients wait for.
+    /// A single permit, so that queued changes wait without occupying a blocking thread.
     turn: Arc<Semaphore>,
-    /// Topics that clients wait for and that are not there. Held for moments.
+    /// Missing topics that clients are waiting to have auto-created. Held briefly.
     wanted: Mutex<BTreeSet<TopicName>>,
-    /// Held for moments.
+    /// Held briefly.
     loaded: RwLock<HashMap<TopicName, Arc<Topic>>>,
 }
 
@@ -126,14 +129,14 @@ const BROKER: &str = "broker";
 const OPENED: &str = "opened";
 
 impl Broker {
-    /// Opens the broker on a store: reads what exists, fills the listing's index, takes up the bindings
-    /// that REST has set ([`Bindings::restore`]), makes tenant and namespace `public/default`.
+    /// Opens the broker on a store. Loads the catalogue, fills the listing index, restores the bindings set
+    /// over REST ([`Bindings::restore`]), and creates the namespace `public/default` on the first start.
     ///
-    /// Blocks on the disk; needs a tokio runtime around it. Bindings of the configuration file are put into
-    /// `bindings` by the caller, before this. What was left of deleted topics is removed in the background.
+    /// Blocks on disk I/O and requires a tokio runtime. The caller must first add the configuration file's
+    /// bindings to `bindings`. Data left over from deleted topics is removed in the background.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub fn open(
         store: &Store,
         index: Arc<Index>,
@@ -168,7 +171,7 @@ impl Broker {
         let (offloads, closed) = Offloads::open(store.offload(), &records, &options.offload, exists)?;
         let policies = TopicPolicies::open(records.clone(), options.rule, exists)?;
         let schemas = Schemas::new(records.clone());
-        // The process may have ended between a deletion and this.
+        // The process may have exited after deleting a topic but before deleting its schemas.
         for deleted in doomed.iter().filter(|doomed| doomed.name.contains("://")) {
             forget_schemas(&catalogue, &schemas, &TopicName::new(&deleted.name)?)?;
         }
@@ -228,49 +231,50 @@ impl Broker {
         Ok(Arc::new(Self { inner }))
     }
 
-    /// The bindings that REST has set, for what has to be known before the broker is open. Blocks on the
-    /// disk.
+    /// Returns the bindings set over REST, for callers that need them before the broker is open. Blocks on
+    /// disk I/O.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub fn stored_bindings(store: &Store) -> Result<Vec<Binding>, BrokerError> {
         let stored = store.records().scan::<Binding>(BINDINGS, "")?;
         Ok(stored.into_iter().map(|(_, binding)| binding).collect())
     }
 
-    /// What was chosen.
+    /// Returns the broker's configuration.
     pub fn options(&self) -> &BrokerOptions {
         &self.inner.engine.options
     }
 
-    /// Why nothing can be stored right now; `None` while it can. Does not wait for the disk.
+    /// Returns the reason why the store is rejecting writes, or `None` if it accepts them. Does no disk I/O.
     pub fn paused(&self) -> Option<Paused> {
         self.inner.engine.log.paused()
     }
 
-    /// Has the store look whether its folder is still there: if it is not, [`paused`](Self::paused) says so from then
-    /// on. Asks the disk.
+    /// Checks on disk that the store's directory still exists. If it does not, [`paused`](Self::paused)
+    /// reports that from then on.
     pub async fn look_at_store(&self) {
         let records = self.inner.engine.records.clone();
-        // It does not panic, and says nothing.
+        // The check neither panics nor returns a result.
         let _looked = tokio::task::spawn_blocking(move || records.look()).await;
     }
 
-    /// What the consumers of one connection share: to be made once for each connection.
+    /// Creates the delivery budget that the consumers of one connection share. Call it once per connection.
     pub fn share(&self) -> Share {
         self.inner.engine.budget.share()
     }
 
-    /// Follows what filters decide from now on. Nobody waits for a follower: what it has no room for is lost to it, and
-    /// counted.
+    /// Starts a trace of filter decisions. Dispatch never waits for a trace: records that do not fit in its
+    /// buffer are dropped and counted.
     ///
     /// # Errors
-    /// When [`MAX_TRACES`](crate::decisions::MAX_TRACES) others follow.
+    /// Fails if [`MAX_TRACES`](crate::decisions::MAX_TRACES) traces are already open.
     pub fn trace(&self, wanted: Wanted) -> Result<Trace, BrokerError> {
         self.inner.engine.decisions.traces.follow(wanted)
     }
 
-    /// A decision log for RocketMQ groups. It shares its memory limit and its traces with the subscriptions.
+    /// Creates a decision log for RocketMQ groups. It shares its memory limit and its traces with the
+    /// subscriptions.
     pub fn group_decisions(&self) -> crate::decisions::GroupDecisions {
         crate::decisions::GroupDecisions::new(Arc::clone(&self.inner.engine))
     }
@@ -287,13 +291,14 @@ impl Broker {
         self.inner.loaded(None)
     }
 
-    /// Changes what exists, on a blocking thread, one change at a time.
+    /// Runs a metadata change on a blocking thread, one change at a time.
     async fn change<T: Send + 'static>(
         &self,
         change: impl FnOnce(&Inner) -> Result<T, BrokerError> + Send + 'static,
     ) -> Result<T, BrokerError> {
         let inner = Arc::clone(&self.inner);
-        // A thousand that wait hold no thread: without one, nobody reads from the disk.
+        // Wait asynchronously: many queued changes would otherwise occupy the blocking threads that disk
+        // reads need.
         let turn = Arc::clone(&inner.turn).acquire_owned().await;
         let work = move || {
             let _turn = turn;
@@ -303,58 +308,58 @@ impl Broker {
             }
             change(&inner)
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a change"))?
+        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a metadata change"))?
     }
 
-    /// Tenants, sorted.
+    /// Returns the tenant names, sorted.
     pub fn tenants(&self) -> Vec<String> {
         self.inner.catalogue.tenants()
     }
 
-    /// Makes a tenant.
+    /// Creates a tenant.
     ///
     /// # Errors
-    /// When it exists, or its name is none.
+    /// Fails if the tenant exists or its name is invalid.
     pub async fn create_tenant(&self, tenant: &str) -> Result<(), BrokerError> {
         let tenant = tenant.to_owned();
         self.change(move |inner| inner.catalogue.create_tenant(&tenant)).await
     }
 
-    /// Deletes a tenant that has no namespaces.
+    /// Deletes an empty tenant.
     ///
     /// # Errors
-    /// When there is none, or it has namespaces.
+    /// Fails if the tenant does not exist or has namespaces.
     pub async fn delete_tenant(&self, tenant: &str) -> Result<(), BrokerError> {
         let tenant = tenant.to_owned();
         self.change(move |inner| inner.catalogue.delete_tenant(&tenant)).await
     }
 
-    /// Namespaces of a tenant, sorted.
+    /// Returns the namespaces of a tenant, sorted.
     ///
     /// # Errors
-    /// When there is no such tenant.
+    /// Fails if the tenant does not exist.
     pub fn namespaces(&self, tenant: &str) -> Result<Vec<NamespaceName>, BrokerError> {
         self.inner.catalogue.namespaces(tenant)
     }
 
-    /// Whether there is this namespace.
+    /// Returns whether the namespace exists.
     pub fn has_namespace(&self, namespace: &NamespaceName) -> bool {
         self.inner.catalogue.has_namespace(namespace)
     }
 
-    /// Makes a namespace.
+    /// Creates a namespace.
     ///
     /// # Errors
-    /// When it exists, or its tenant does not.
+    /// Fails if the namespace exists or its tenant does not.
     pub async fn create_namespace(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
         let namespace = namespace.clone();
         self.change(move |inner| inner.catalogue.create_namespace(&namespace)).await
     }
 
-    /// Deletes a namespace that has no topics.
+    /// Deletes an empty namespace.
     ///
     /// # Errors
-    /// When there is none, or it has topics.
+    /// Fails if the namespace does not exist or has topics.
     pub async fn delete_namespace(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
         let namespace = namespace.clone();
         self.change(move |inner| {
@@ -365,10 +370,11 @@ impl Broker {
         .await
     }
 
-    /// Makes a topic, or a partitioned one. Listed, and durable, when this returns.
+    /// Creates a partitioned or non-partitioned topic. The topic is durable and listed when this returns.
     ///
     /// # Errors
-    /// When it exists, its namespace does not, it names a partition, or has too many partitions or properties.
+    /// Fails if the topic exists, its namespace does not, the name is that of a partition, or there are too
+    /// many partitions or properties.
     pub async fn create_topic(
         &self,
         name: &TopicName,
@@ -379,11 +385,11 @@ impl Broker {
         self.change(move |inner| inner.catalogue.create_topic(&name, partitions, properties)).await
     }
 
-    /// How many partitions a topic has: `None` if it is not partitioned. One that is not there counts as
-    /// not partitioned if `create` is true and the options allow it to be made; it is not made yet.
+    /// Returns a topic's partition count, or `None` if it is not partitioned. A missing topic counts as
+    /// non-partitioned if `create` is true and auto-creation is enabled; this call does not create it.
     ///
     /// # Errors
-    /// When it does not exist and may not be made.
+    /// Fails if the topic does not exist and cannot be auto-created.
     pub fn partitions(&self, name: &TopicName, create: bool) -> Result<Option<u32>, BrokerError> {
         if let Some(info) = self.inner.catalogue.info(name) {
             return Ok(info.partitions);
@@ -398,23 +404,24 @@ impl Broker {
         Err(BrokerError::TopicNotFound(name.to_string()))
     }
 
-    /// What is known of a base topic.
+    /// Returns the metadata of a base topic.
     pub fn info(&self, name: &TopicName) -> Option<TopicInfo> {
         self.inner.catalogue.info(name)
     }
 
-    /// The base topics of a namespace, by name.
+    /// Returns the base topics of a namespace, sorted by name.
     ///
     /// # Errors
-    /// When there is no such namespace.
+    /// Fails if the namespace does not exist.
     pub fn list(&self, namespace: &NamespaceName) -> Result<Vec<TopicInfo>, BrokerError> {
         self.inner.catalogue.list(namespace)
     }
 
-    /// Merges properties into a topic's; visible to listings, and durable, when this returns.
+    /// Merges `properties` into the topic's properties. The change is durable and visible to listings when
+    /// this returns.
     ///
     /// # Errors
-    /// When it does not exist, or would have too many.
+    /// Fails if the topic does not exist or would have too many properties.
     pub async fn update_properties(
         &self,
         name: &TopicName,
@@ -424,10 +431,10 @@ impl Broker {
         self.change(move |inner| inner.catalogue.change_properties(&name, |all| all.extend(properties))).await
     }
 
-    /// Takes one property from a topic; no matter if it has none of that key.
+    /// Removes a topic property. A missing key is not an error.
     ///
     /// # Errors
-    /// When the topic does not exist.
+    /// Fails if the topic does not exist.
     pub async fn remove_property(&self, name: &TopicName, key: &str) -> Result<(), BrokerError> {
         let (name, key) = (name.clone(), key.to_owned());
         let remove = move |all: &mut BTreeMap<String, String>| {
@@ -436,63 +443,64 @@ impl Broker {
         self.change(move |inner| inner.catalogue.change_properties(&name, remove)).await
     }
 
-    /// Gives a partitioned topic more partitions.
+    /// Increases the partition count of a partitioned topic.
     ///
     /// # Errors
-    /// When it does not exist, is not partitioned ([`BrokerError::NotAllowed`]), or would have fewer or
-    /// too many ([`BrokerError::Invalid`]).
+    /// Fails if the topic does not exist or is not partitioned ([`BrokerError::NotAllowed`]), or if the count
+    /// is lower than before or above the limit ([`BrokerError::Invalid`]).
     pub async fn update_partitions(&self, name: &TopicName, partitions: u32) -> Result<(), BrokerError> {
         let name = name.clone();
         self.change(move |inner| inner.catalogue.update_partitions(&name, partitions)).await
     }
 
-    /// Deletes a base topic with its partitions, entries and cursors. With `force`, its producers and
-    /// consumers are closed first. It is gone for good when this returns; the room of its entries is given
-    /// back in the background ([`removing`](Self::removing)).
+    /// Deletes a base topic with its partitions, entries and cursors. With `force`, closes its producers and
+    /// consumers first. The deletion is permanent when this returns; disk space is reclaimed in the
+    /// background (see [`pending_deletions`](Self::pending_deletions)).
     ///
     /// # Errors
-    /// When it does not exist, is one partition, or has producers or consumers.
+    /// Fails if the topic does not exist, is a single partition, or has producers or consumers and `force` is
+    /// false.
     pub async fn delete_topic(&self, name: &TopicName, force: bool) -> Result<(), BrokerError> {
         let name = name.clone();
         self.change(move |inner| inner.delete(&name, force)).await
     }
 
-    /// Deleted topics whose entries still take room.
+    /// Returns the number of deleted topics whose disk space has not been reclaimed yet.
     pub fn removing(&self) -> usize {
         self.inner.removal.left()
     }
 
-    /// What a topic, or one partition, tells of itself.
+    /// Returns the statistics of a non-partitioned topic or of one partition.
     ///
     /// # Errors
-    /// When it does not exist (a partitioned base has no stats of its own).
+    /// Fails if the topic does not exist. A partitioned base topic has no statistics of its own.
     pub async fn stats(&self, name: &TopicName) -> Result<TopicStats, BrokerError> {
         let stats = self.topic(name, false).await?.stats().await?;
         let topic_creation_time_stamp = self.catalogue().created_at(&name.base());
         Ok(TopicStats { topic_creation_time_stamp, ..stats })
     }
 
-    /// What a topic, or one partition, tells of its ledgers and cursors.
+    /// Returns the ledger and cursor statistics of a non-partitioned topic or of one partition.
     ///
     /// # Errors
-    /// When it does not exist (a partitioned base has no ledgers).
+    /// Fails if the topic does not exist. A partitioned base topic has no ledgers.
     pub async fn internal_stats(&self, name: &TopicName) -> Result<InternalStats, BrokerError> {
         self.topic(name, false).await?.internal_stats().await
     }
 
-    /// Sets a binding, durably: it is in force, and survives a restart, when this returns. Batches under
-    /// way end on the one before.
+    /// Sets a binding. It is active and durable when this returns. Batches in flight finish with the previous
+    /// binding.
     ///
     /// # Errors
-    /// See [`BindingError`]; nothing has changed then.
+    /// See [`BindingError`]. On error, nothing has changed.
     pub async fn put_binding(&self, binding: Binding) -> Result<(), BrokerError> {
         self.change(move |inner| inner.put_binding(&binding)).await
     }
 
-    /// Takes a binding away, durably; gives back whether there was one.
+    /// Removes a binding durably and returns whether it existed.
     ///
     /// # Errors
-    /// When the configuration file wrote it.
+    /// Fails if the binding comes from the configuration file.
     pub async fn remove_binding(
         &self,
         target: &Target,
@@ -502,8 +510,8 @@ impl Broker {
         self.change(move |inner| inner.remove_binding(&target, subscription.as_deref())).await
     }
 
-    /// Stops taking entries, closes producers and consumers, waits until the entries taken are durable
-    /// and all cursors are written.
+    /// Stops accepting entries, closes producers and consumers, and waits until accepted entries are durable
+    /// and all cursors are persisted.
     pub async fn drain(&self) {
         let engine = &self.inner.engine;
         engine.stop.cancel();
@@ -519,8 +527,8 @@ impl Broker {
 }
 
 impl Drop for Broker {
-    /// Ends the tasks of a broker that was not drained, as the end of the process would: acknowledgements
-    /// whose futures have not resolved may be lost.
+    /// Stops the tasks of an undrained broker as a process exit would: acknowledgements whose futures have
+    /// not resolved may be lost.
     fn drop(&mut self) {
         let engine = &self.inner.engine;
         if !engine.stop.is_cancelled() {
@@ -531,7 +539,7 @@ impl Drop for Broker {
 }
 
 impl Inner {
-    /// The topic of that name, if it is loaded; all that are without one.
+    /// Returns the named topic if it is loaded, or all loaded topics if `name` is `None`.
     fn loaded(&self, name: Option<&TopicName>) -> Vec<Arc<Topic>> {
         let loaded = self.loaded.read();
         match name {
@@ -547,7 +555,7 @@ impl Inner {
         let id = match self.catalogue.id(name) {
             Some(id) => id,
             None if self.catalogue.info(name).is_some() => {
-                let reason = format!("{name} is partitioned: its partitions are topics of their own");
+                let reason = format!("{name} is a partitioned topic; address one of its partitions");
                 return Err(BrokerError::NotAllowed(reason));
             }
             None if !self.catalogue.has_namespace(&name.namespace()) => {
@@ -561,7 +569,7 @@ impl Inner {
         };
         let topic = Topic::load(&self.engine, name, id)?;
         let mut loaded = self.loaded.write();
-        // Draining takes what is loaded away, once.
+        // `drain` takes the loaded topics only once, so it would miss this topic.
         if self.engine.stop.is_cancelled() {
             drop(loaded);
             topic.close(End::Unloaded);
@@ -573,7 +581,7 @@ impl Inner {
 
     fn delete(&self, base: &TopicName, force: bool) -> Result<(), BrokerError> {
         if base.partition().is_some() && self.catalogue.id(base).is_some() {
-            let reason = format!("{base} is one partition; delete {}", base.base());
+            let reason = format!("cannot delete the single partition {base}; delete {} instead", base.base());
             return Err(BrokerError::NotAllowed(reason));
         }
         let Some(info) = self.catalogue.info(base) else {
@@ -604,12 +612,13 @@ impl Inner {
         }
         for subscription in closed {
             if deleted.is_err() {
-                // What it acknowledges to its clients at its end is read again with the topic.
+                // The topic will be reloaded, and its cursor must include the acknowledgements confirmed to
+                // clients.
                 subscription.wait_until_written();
             }
             subscription.forget_cursor();
         }
-        // Also after a failure: what is closed is of no use, and is loaded anew.
+        // Unload even after a failure: a closed topic is unusable and must be reloaded.
         let mut loaded = self.loaded.write();
         for name in &names {
             loaded.remove(name);
@@ -617,7 +626,7 @@ impl Inner {
         if let Some(doomed) = deleted? {
             self.removal.add(doomed);
         }
-        // After a crash before this, the next start does it.
+        // After a crash at this point, the next start deletes the schemas and policies.
         forget_schemas(&self.catalogue, &self.engine.schemas, base)?;
         self.forget_policies(&PolicyOf::Topic(base.clone()))
     }
@@ -627,8 +636,8 @@ impl Inner {
         self.engine.policies.forget(of)
     }
 
-    /// Deletes topics that are there only because somebody used them, if nobody does and nobody did at the last look,
-    /// which `before` has. Blocks, as every change.
+    /// Deletes auto-created non-persistent topics that are inactive now and were inactive at the previous
+    /// check, whose result is in `before`. Blocks like any metadata change.
     fn forget_unused(&self, before: &mut BTreeSet<TopicName>) {
         let unused = |topic: &Arc<Topic>| !topic.is_persistent() && topic.users() == (0, 0);
         let loaded: Vec<Arc<Topic>> = self.loaded.read().values().cloned().collect();
@@ -637,9 +646,9 @@ impl Inner {
         for name in now.intersection(before).filter(|name| self.catalogue.is_only_in_use(name)) {
             let _one_at_a_time = self.changing.lock();
             match self.delete(name, false) {
-                Ok(()) => tracing::debug!(topic = %name, "nobody uses a topic that stores nothing: it goes"),
-                // Somebody has come meanwhile.
-                Err(error) => tracing::debug!(topic = %name, %error, "a topic stays"),
+                Ok(()) => tracing::debug!(topic = %name, "deleted inactive non-persistent topic"),
+                // A client has connected in the meantime.
+                Err(error) => tracing::debug!(topic = %name, %error, "inactive topic was not deleted"),
             }
         }
         *before = now;
@@ -654,13 +663,13 @@ impl Inner {
             .find(|known| known.target == binding.target && known.subscription == binding.subscription);
         bindings.put(binding.clone(), self.catalogue.names())?;
         let Err(error) = self.engine.records.put(BINDINGS, &key, binding) else { return Ok(()) };
-        // What is not durable is not in force either.
+        // A binding that could not be persisted must not stay active.
         let undone = match before {
             Some(before) => bindings.restore([before]).into_iter().collect(),
             None => bindings.remove(&binding.target, binding.subscription.as_deref()).map(drop),
         };
         if let Err(error) = undone {
-            tracing::error!(key, %error, "binding is in force but not kept: set it again");
+            tracing::error!(key, %error, "binding is active but was not persisted; set it again");
         }
         Err(error.into())
     }
@@ -674,7 +683,7 @@ impl Inner {
     }
 }
 
-/// Forgets the schemas of a topic that was deleted, unless one of the other domain has them, too.
+/// Deletes the schemas of a deleted topic, unless a topic of the same name in the other domain shares them.
 fn forget_schemas(catalogue: &Catalogue, schemas: &Schemas, topic: &TopicName) -> Result<(), BrokerError> {
     match catalogue.has_name(topic.without_domain()) {
         true => Ok(()),
@@ -688,10 +697,10 @@ fn restore_bindings(records: &Records, bindings: &Bindings) -> Result<(), Broker
         match restored {
             Ok(()) => {}
             Err(BindingError::FixedByFile { .. }) => {
-                tracing::info!(key, "binding dropped: the configuration file has one of its own");
+                tracing::info!(key, "dropped stored binding because the configuration file overrides it");
                 records.delete(BINDINGS, &key)?;
             }
-            Err(error) => tracing::error!(key, %error, "binding not taken up again"),
+            Err(error) => tracing::error!(key, %error, "failed to restore binding"),
         }
     }
     Ok(())

@@ -1,19 +1,20 @@
-//! How much of what is stored may be in memory on its way to clients: one bound for each connection,
-//! shared by all its consumers, and one for all connections together.
+//! Delivery memory budget: limits the bytes of stored entries that are in memory on their way to clients.
+//! There is one limit per connection, shared by its consumers, and one for all connections.
 //!
-//! Who wants to read entries takes first what a read may cost, at the connection of the consumer that they
-//! are for, and gives back at once what the read did not need. The rest goes with each entry, through judging
-//! and the queues, and comes back when its bytes are written to the socket or dropped: a [`Held`] is given
-//! back by whoever lets go of it last.
+//! Before a read, the dispatcher reserves the maximum cost of a read on the connection of the intended
+//! consumer, and releases the unused part right afterwards. The remainder travels with each entry through
+//! evaluation and the queues. It is released when the bytes are written to the socket or dropped, by dropping
+//! the [`Reservation`].
 //!
-//! Who finds no room stands in line. Lines are served in order within a connection; between connections the
-//! one that holds least goes first, and the last quarter of the whole is kept for those that hold nothing:
-//! some peers that do not read slow the others down, and do not stop them.
+//! A reader that finds the budget exhausted is queued. Each connection's queue is served in order. Among
+//! connections, the one with the least reserved goes first, and the last quarter of the total is set apart
+//! for connections with nothing reserved. Clients that stop reading therefore slow the others down but do not
+//! block them.
 //!
-//! Nobody stands in line who holds entries that no consumer can take (they are put down, and read again in
-//! their turn), so those in line wait only for judging threads and for sockets.
+//! A queued reader never holds entries that no consumer can accept: it drops them and reads them again later.
+//! Queued readers therefore wait only for filter workers and sockets.
 //!
-//! At a hundred times the connections, a hundred times some 100 bytes; each step costs a logarithm of that.
+//! Each connection costs about 100 bytes, and each operation is logarithmic in the number of connections.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -23,23 +24,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What an entry costs beside its bytes: its place in the tables, its frame's head.
+/// Bytes charged per entry for its table slots and frame header.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// What holding an entry of `bytes` bytes counts for.
+/// Returns the budget charge for an entry of `bytes` bytes.
 pub(crate) fn cost(bytes: usize) -> usize {
     bytes.saturating_add(ENTRY_OVERHEAD)
 }
 
-/// The bound of all connections together.
+/// The delivery memory budget of all connections.
 pub(crate) struct Budget {
-    /// All connections together, in bytes.
+    /// Limit for all connections, in bytes.
     total: usize,
-    /// One connection.
+    /// Limit for one connection, in bytes.
     each: usize,
-    /// What a read may cost.
+    /// Maximum cost of one read, in bytes.
     read: usize,
-    /// Held for moments, and taken last: it is taken under a subscription's window.
+    /// Held briefly. Last in the lock order: it is taken under a subscription's dispatch state lock.
     state: Mutex<State>,
 }
 
@@ -49,14 +50,14 @@ struct State {
     shares: HashMap<u64, ShareState>,
     next_share: u64,
     next_turn: u64,
-    /// Shares whose first in line waits for the whole, by what they hold.
+    /// Connections whose first waiter is blocked by the total limit, ordered by reserved bytes.
     hungry: BTreeSet<(usize, u64)>,
 }
 
 #[derive(Default)]
 struct ShareState {
     held: usize,
-    /// By number, so in order.
+    /// Waiters by ticket number, which is arrival order.
     line: BTreeMap<u64, Waiting>,
     hungry: bool,
 }
@@ -66,7 +67,7 @@ struct Waiting {
     wake: Arc<Notify>,
 }
 
-/// One connection's part: what its consumers may have in memory together. Cheap to clone.
+/// The delivery memory budget that the consumers of one connection share. Cheap to clone.
 #[derive(Clone)]
 pub struct Share(Arc<ShareInner>);
 
@@ -75,13 +76,14 @@ struct ShareInner {
     id: u64,
 }
 
-/// Bytes of a [`Share`] that are taken; dropping it gives them back.
+/// Bytes reserved from a [`ConnectionBudget`]. Dropping the reservation releases them.
 pub struct Held {
     share: Share,
     bytes: usize,
 }
 
-/// A place in a share's line; dropping it leaves the line, or gives back what was granted.
+/// A waiter's ticket in a connection's queue. Dropping it leaves the queue, or releases the bytes already
+/// granted.
 pub(crate) struct Turn {
     share: Share,
     number: u64,
@@ -89,13 +91,13 @@ pub(crate) struct Turn {
 }
 
 impl Budget {
-    /// `total` bytes for all, `each` for one connection; a read may cost `read`. One read is always
-    /// allowed to who holds nothing, so bounds below that count as that.
+    /// Creates a budget. A connection with nothing reserved may always make one read, so limits below
+    /// `read_cost` act as `read_cost`.
     pub(crate) fn new(total: usize, each: usize, read: usize) -> Arc<Self> {
         Arc::new(Self { total, each, read, state: Mutex::default() })
     }
 
-    /// A new connection's share.
+    /// Creates the budget of a new connection.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         let mut state = self.state.lock();
         let id = state.next_share;
@@ -104,12 +106,12 @@ impl Budget {
         Share(Arc::new(ShareInner { budget: Arc::clone(self), id }))
     }
 
-    /// Bytes taken by all.
+    /// Returns the bytes reserved by all connections.
     pub(crate) fn held(&self) -> usize {
         self.state.lock().held
     }
 
-    /// Whether a share may take so many bytes more.
+    /// Checks whether a connection may reserve `bytes` more.
     fn fits(&self, state: &State, share: &ShareState, bytes: usize) -> Result<(), Lacks> {
         if share.held > 0 && share.held.saturating_add(bytes) > self.each {
             return Err(Lacks::Share);
@@ -121,7 +123,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Grants the first in line what a read may cost, and the next, as long as there is room.
+    /// Grants one read to each of a connection's waiters in order, while the budget allows.
     fn serve(&self, state: &mut State, id: u64) {
         loop {
             let Some(share) = state.shares.get(&id) else { return };
@@ -143,7 +145,7 @@ impl Budget {
     fn give_back(&self, state: &mut State, id: u64, bytes: usize) {
         state.remove(id, bytes);
         self.serve(state, id);
-        // Who holds least goes first; if it finds no room, nobody does.
+        // The connection with the least reserved goes first. If it does not fit, no other connection does.
         while let Some(&(_, first)) = state.hungry.first() {
             let held = state.held;
             self.serve(state, first);
@@ -154,11 +156,11 @@ impl Budget {
     }
 }
 
-/// What stands in the way.
+/// The limit that prevents a reservation.
 enum Lacks {
-    /// The share holds too much.
+    /// The per-connection limit.
     Share,
-    /// All together do.
+    /// The limit for all connections.
     Whole,
 }
 
@@ -197,12 +199,12 @@ impl State {
 }
 
 impl Share {
-    /// Tells shares apart.
+    /// Returns an id that is unique among connections.
     pub(crate) fn id(&self) -> u64 {
         self.0.id
     }
 
-    /// Takes what a read may cost, if there is room and nobody stands in line.
+    /// Reserves the maximum cost of one read, if the budget allows it and no reader is queued.
     pub(crate) fn try_read(&self) -> Option<Held> {
         let budget = &self.0.budget;
         self.try_take(budget.read)
@@ -219,7 +221,7 @@ impl Share {
         Some(Held { share: self.clone(), bytes })
     }
 
-    /// Stands in line for what a read may cost; `wake` is told when it is granted.
+    /// Queues a reservation for one read. `wake` is notified when it is granted.
     pub(crate) fn line_up(&self, wake: &Arc<Notify>) -> Turn {
         let granted = Arc::new(AtomicBool::new(false));
         let waiting = Waiting { granted: Arc::clone(&granted), wake: Arc::clone(wake) };
@@ -230,12 +232,12 @@ impl Share {
         if let Some(share) = state.shares.get_mut(&self.0.id) {
             share.line.insert(number, waiting);
         }
-        // Room may have come since it was looked for.
+        // Budget may have been released since the caller's last attempt.
         budget.serve(&mut state, self.0.id);
         Turn { share: self.clone(), number, granted }
     }
 
-    /// Whether what a read may cost could be had at once.
+    /// Returns whether one read could be reserved immediately.
     pub(crate) fn has_room(&self) -> bool {
         let budget = &self.0.budget;
         let state = budget.state.lock();
@@ -243,8 +245,8 @@ impl Share {
         share.is_some_and(|share| share.line.is_empty() && budget.fits(&state, share, budget.read).is_ok())
     }
 
-    /// Whether so much is taken that entries which no consumer can take are better put down: those in line
-    /// could wait for ever otherwise.
+    /// Returns whether so much is reserved that entries which no consumer can accept should be dropped.
+    /// Queued readers could otherwise wait forever.
     pub(crate) fn is_crowded(&self) -> bool {
         let budget = &self.0.budget;
         let state = budget.state.lock();
@@ -255,19 +257,20 @@ impl Share {
 
 impl fmt::Debug for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Share({})", self.0.id)
+        write!(f, "ConnectionBudget({})", self.0.id)
     }
 }
 
 impl Drop for ShareInner {
     fn drop(&mut self) {
-        // Nothing of it is held and nobody stands in its line: both keep the share.
+        // There are no reservations or waiters left, because both hold a reference to the connection's
+        // budget.
         self.budget.state.lock().shares.remove(&self.id);
     }
 }
 
 impl Held {
-    /// Gives back what is beyond `bytes`. What is lacking is taken, room or not: it is in memory already.
+    /// Resizes the reservation to `bytes`. Growth ignores the limits, because the data is already in memory.
     pub(crate) fn fit(&mut self, bytes: usize) {
         let budget = &self.share.0.budget;
         let mut state = budget.state.lock();
@@ -279,7 +282,7 @@ impl Held {
         self.bytes = bytes;
     }
 
-    /// Takes `bytes` out of it, as one of its own.
+    /// Splits off `bytes` as a separate reservation.
     pub(crate) fn split(&mut self, bytes: usize) -> Self {
         if bytes > self.bytes {
             self.fit(bytes);
@@ -288,7 +291,7 @@ impl Held {
         Self { share: self.share.clone(), bytes }
     }
 
-    /// Makes it another share's; false if that one has no room.
+    /// Moves the reservation to another connection. Returns false if that connection's budget is exhausted.
     pub(crate) fn move_to(&mut self, share: &Share) -> bool {
         if share.id() == self.share.id() {
             return true;
@@ -298,7 +301,7 @@ impl Held {
         true
     }
 
-    /// Whose it is.
+    /// Returns the budget that this reservation is charged to.
     pub(crate) fn share(&self) -> &Share {
         &self.share
     }
@@ -320,7 +323,7 @@ impl Drop for Held {
 }
 
 impl Turn {
-    /// What was granted, once it is.
+    /// Returns the reservation if it has been granted, or the ticket otherwise.
     pub(crate) fn take(self) -> Result<Held, Self> {
         if !self.granted.swap(false, Ordering::AcqRel) {
             return Err(self);
@@ -340,19 +343,19 @@ impl Drop for Turn {
         if let Some(share) = state.shares.get_mut(&self.share.0.id)
             && share.line.remove(&self.number).is_some()
         {
-            // The next in line is the first now; and nobody is hungry who is not in line.
+            // The next waiter may now be first, and a connection without waiters must leave `blocked`.
             budget.serve(&mut state, self.share.0.id);
         }
     }
 }
 
-/// The places that one reader has in the lines of several shares.
+/// One reader's tickets in the queues of several connections.
 #[derive(Default)]
 pub(crate) struct Turns(BTreeMap<u64, Turn>);
 
 impl Turns {
-    /// Takes what a read may cost from the first of these shares that has it to give. `None`: stands in all
-    /// their lines now, and `wake` will be told.
+    /// Reserves one read from the first connection that can grant it. Otherwise queues on all of them and
+    /// returns `None`; `wake` is notified of a grant.
     pub(crate) fn read(&mut self, shares: &[Share], wake: &Arc<Notify>) -> Option<Held> {
         for share in shares {
             let held = match self.0.remove(&share.id()) {
@@ -378,12 +381,13 @@ impl Turns {
         None
     }
 
-    /// Whether it stands in a line: what it is given there, others wait for.
+    /// Returns whether the reader is queued. Bytes granted to it are unavailable to other waiters until it
+    /// takes them or leaves.
     pub(crate) fn is_in_line(&self) -> bool {
         !self.0.is_empty()
     }
 
-    /// Leaves all lines.
+    /// Leaves all queues.
     pub(crate) fn leave(&mut self) {
         self.0.clear();
     }

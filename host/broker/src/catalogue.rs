@@ -1,9 +1,9 @@
-//! What exists: tenants, namespaces, topics with their properties. Records in the store, a table in
-//! memory, and the listing's index, kept the same.
+//! Metadata catalogue of tenants, namespaces and topics with their properties. It keeps the store's records,
+//! an in-memory table and the listing index consistent.
 //!
-//! All methods that change something block on the disk, and are called one at a time; readers never wait
-//! for the disk. The table holds some 200 bytes and the properties for each topic, as one text; a hundred times the
-//! topics take a hundred times the memory and the start.
+//! Mutating methods block on disk I/O and must be called one at a time. Readers never wait for the disk. The
+//! table uses about 200 bytes per topic, plus its properties as one string. Memory and start-up time grow
+//! linearly with the number of topics.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -19,41 +19,42 @@ use weir_store::{EntryLog, Records, TopicId};
 use crate::error::BrokerError;
 use crate::retention::now;
 
-/// The most properties of one topic, producer or consumer.
+/// Maximum number of properties of a topic, producer or consumer.
 const MAX_PROPERTIES: usize = 1_000;
 
-/// Keys and values of those, together.
+/// Maximum total size of their keys and values.
 const MAX_PROPERTIES_BYTES: usize = 64 * 1024;
 
 const TENANTS: &str = "tenants";
 const NAMESPACES: &str = "namespaces";
 const TOPICS: &str = "topics";
-/// Deleted topics whose entries are still to be removed, by name and first number: one of the same name may
-/// be deleted before that is done.
+/// Table of deleted topics whose entries are not removed yet. The key is the name and the first id, because
+/// another topic of the same name may be deleted in the meantime.
 const DOOMED: &str = "doomed-topics";
 
-/// A base topic as listings and REST show it.
+/// Metadata of a base topic, as shown by listings and REST.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its base name.
+    /// The base name.
     pub name: TopicName,
-    /// How many partitions; `None` if it is not partitioned.
+    /// The partition count, or `None` if the topic is not partitioned.
     pub partitions: Option<u32>,
-    /// What its creator said of it.
+    /// The topic's properties.
     pub properties: BTreeMap<String, String>,
 }
 
-/// A topic's record.
+/// The stored record of a topic.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct TopicRecord {
-    /// One for a topic that is not partitioned, else one for each partition.
+    /// One id per partition, or a single id for a non-partitioned topic.
     ids: Box<[TopicId]>,
     partitioned: bool,
     properties: Properties,
-    /// When it was created, in milliseconds since 1970; 0 if a version that did not record this created it.
+    /// Creation time in milliseconds since the Unix epoch, or 0 if the record predates this field.
     #[serde(default)]
     created_at: u64,
-    /// Somebody used it, and it is not persistent: it is not written down, and goes when nobody uses it.
+    /// Whether this is an auto-created non-persistent topic. Such a topic is not stored, and is deleted when
+    /// inactive.
     #[serde(skip)]
     only_in_use: bool,
 }
@@ -64,7 +65,7 @@ impl TopicRecord {
     }
 }
 
-/// Nothing to say of a tenant or namespace yet; an object, so that there is room for it.
+/// The stored record of a tenant or namespace. It is an empty object, so that fields can be added.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Nothing {}
 
@@ -73,31 +74,31 @@ struct Table {
     tenants: BTreeMap<String, BTreeMap<NamespaceName, BTreeMap<TopicName, TopicRecord>>>,
 }
 
-/// A deleted topic, as long as it has not been removed.
+/// A deleted topic whose data has not been removed yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Doomed {
-    /// Its record's key.
+    /// Key of the record in `PENDING_DELETIONS`.
     key: String,
-    /// Its base name.
+    /// Base name of the topic.
     pub(crate) name: String,
-    /// Where its entries lie.
+    /// Store ids of the topic's entry logs.
     pub(crate) ids: Vec<TopicId>,
 }
 
-/// Deletes the record of a topic, durably. What it had is still to be removed: that is written down where the record
-/// was, so that there is no half of it after a crash.
+/// Deletes a topic's record durably. The record is atomically replaced by a pending deletion, so a crash
+/// cannot leave the topic half deleted.
 pub(crate) fn doom(
     records: &Records,
     (table, name): (&str, &str),
     ids: Vec<TopicId>,
 ) -> Result<Doomed, BrokerError> {
-    // Numbers are given once only, so no other deletion has this key.
+    // Ids are never reused, so the key is unique.
     let key = format!("{name} {}", ids.first().map_or(0, |id| id.0));
     records.replace((table, name), (DOOMED, &key), &ids)?;
     Ok(Doomed { key, name: name.to_owned(), ids })
 }
 
-/// A doomed topic has been removed.
+/// Deletes the record of a pending deletion after the topic's data has been removed.
 pub(crate) fn forget_doomed(records: &Records, doomed: &Doomed) -> Result<(), BrokerError> {
     Ok(records.delete(DOOMED, &doomed.key)?)
 }
@@ -106,17 +107,17 @@ pub(crate) struct Catalogue {
     records: Records,
     index: Arc<Index>,
     max_partitions: u32,
-    /// Held for moments, never across the disk.
+    /// Held briefly, never across disk I/O.
     table: RwLock<Table>,
-    /// Counts topics that are not written down.
+    /// Next id for an ephemeral topic.
     next_unwritten: AtomicU64,
 }
 
-/// The first number of topics that are not written down: the store never comes so far.
+/// First id for ephemeral topics. The store's ids never reach it.
 const FIRST_UNWRITTEN: u64 = 1 << 63;
 
 impl Catalogue {
-    /// Reads what exists, and what is still to be removed.
+    /// Loads the catalogue and the pending deletions.
     pub(crate) fn open(
         records: Records,
         log: &dyn EntryLog,
@@ -126,7 +127,7 @@ impl Catalogue {
         let mut doomed = Vec::new();
         for (key, ids) in records.scan::<Vec<TopicId>>(DOOMED, "")? {
             let name = key.split(' ').next().unwrap_or_default().to_owned();
-            tracing::info!(topic = name, "the removal of a deleted topic goes on");
+            tracing::info!(topic = name, "resuming data removal of deleted topic");
             doomed.push(Doomed { key, name, ids });
         }
         let known: BTreeSet<TopicId> = doomed.iter().flat_map(|doomed| &doomed.ids).copied().collect();
@@ -148,7 +149,7 @@ impl Catalogue {
         Ok((Self { records, index, max_partitions, table, next_unwritten }, doomed))
     }
 
-    /// Whether there is a topic, or a namespace, whose whole name this is.
+    /// Returns whether a topic or namespace with this full name exists.
     pub(crate) fn has(&self, name: &str) -> bool {
         let table = self.table.read();
         match name.contains("://") {
@@ -157,7 +158,7 @@ impl Catalogue {
         }
     }
 
-    /// Whether there is a topic of that name, without its domain, in either.
+    /// Returns whether a topic with this name, given without a domain, exists in either domain.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         [Domain::Persistent, Domain::NonPersistent]
             .iter()
@@ -171,7 +172,7 @@ impl Catalogue {
     }
 
     pub(crate) fn create_tenant(&self, tenant: &str) -> Result<(), BrokerError> {
-        // A tenant's name is the first part of a namespace's.
+        // Validate the tenant name as the first segment of a namespace name.
         NamespaceName::new(&format!("{tenant}/default"))?;
         if self.table.read().tenants.contains_key(tenant) {
             return Err(BrokerError::AlreadyExists(format!("tenant {tenant}")));
@@ -250,13 +251,13 @@ impl Catalogue {
         }
     }
 
-    /// All base topics.
+    /// Returns the names of all base topics.
     pub(crate) fn names(&self) -> Vec<TopicName> {
         let table = self.table.read();
         table.tenants.values().flat_map(BTreeMap::values).flat_map(BTreeMap::keys).cloned().collect()
     }
 
-    /// The topics, and partitions, of these numbers. Looks at all topics.
+    /// Returns the topics and partitions with these ids. Scans all topics.
     pub(crate) fn of_ids(&self, ids: &HashSet<TopicId>) -> Vec<(TopicName, TopicId)> {
         let mut found = Vec::new();
         let table = self.table.read();
@@ -269,20 +270,21 @@ impl Catalogue {
         found
     }
 
-    /// Tells of each change of a namespace's topics, after it is in force here.
+    /// Returns a receiver that is notified of each change to a namespace's topics, after the change is
+    /// visible here.
     pub(crate) fn changes(&self, namespace: &NamespaceName) -> watch::Receiver<u64> {
         self.index.changes(namespace)
     }
 
-    /// How many base topics there are, and how many with partitions counted one by one.
+    /// Returns the number of base topics, and the number of topics with each partition counted separately.
     pub(crate) fn count(&self) -> (u64, u64) {
         let table = self.table.read();
         let topics = table.tenants.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
         topics.fold((0, 0), |(topics, partitions), record| (topics + 1, partitions + record.ids.len() as u64))
     }
 
-    /// Where the entries of a topic, or of one partition, lie. `None` if it is not there, or is a
-    /// partitioned base.
+    /// Returns the store id of a topic or partition, or `None` if it does not exist or is a partitioned base
+    /// topic.
     pub(crate) fn id(&self, name: &TopicName) -> Option<TopicId> {
         let table = self.table.read();
         match name.partition() {
@@ -316,7 +318,7 @@ impl Catalogue {
         )
     }
 
-    /// Makes a topic for somebody who uses it.
+    /// Auto-creates a topic.
     pub(crate) fn create_for_use(&self, name: &TopicName) -> Result<(), BrokerError> {
         if name.domain() == Domain::Persistent {
             return self.create_topic(name, None, BTreeMap::new());
@@ -331,15 +333,15 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Makes topics for those who use them, in one write; what is there, or cannot be, is passed over. A topic that is not
-    /// persistent is written nowhere, and made alone.
+    /// Auto-creates persistent topics in one write, skipping those that exist or cannot be created.
+    /// Non-persistent topics need no write and are created individually.
     pub(crate) fn create_all_for_use(
         &self,
         names: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BrokerError> {
         let is_new = |name: &TopicName| name.domain() == Domain::Persistent && self.check_new(name).is_ok();
         let names: Vec<TopicName> = names.into_iter().filter(is_new).collect();
-        // One alone is told what is wrong.
+        // A single topic is created individually, so that its client gets any error.
         if names.len() < 2 {
             return Ok(());
         }
@@ -358,19 +360,19 @@ impl Catalogue {
         Ok(())
     }
 
-    /// When a topic was created, in milliseconds since 1970; 0 if that is not known.
+    /// Returns a topic's creation time in milliseconds since the Unix epoch, or 0 if unknown.
     pub(crate) fn created_at(&self, base: &TopicName) -> u64 {
         self.table.read().topic(base).map_or(0, |record| record.created_at)
     }
 
-    /// Whether a topic is there only because somebody uses it.
+    /// Returns whether a topic is an auto-created non-persistent topic.
     pub(crate) fn is_only_in_use(&self, name: &TopicName) -> bool {
         self.table.read().topic(name).is_some_and(|record| record.only_in_use)
     }
 
     fn check_new(&self, name: &TopicName) -> Result<(), BrokerError> {
         if name.partition().is_some() {
-            let reason = format!("{name} is the name of a partition; create {}", name.base());
+            let reason = format!("{name} is a partition name; create the partitioned topic {} instead", name.base());
             return Err(BrokerError::NotAllowed(reason));
         }
         match self.table.read().topics(&name.namespace()) {
@@ -387,7 +389,7 @@ impl Catalogue {
             None => Ok(1),
             Some(0) => Err(BrokerError::Invalid("Number of partitions should be more than 0".to_owned())),
             Some(n) if n > self.max_partitions => Err(BrokerError::Invalid(format!(
-                "a topic may have {} partitions, {n} were asked for",
+                "too many partitions: the limit is {}, but {n} were requested",
                 self.max_partitions
             ))),
             Some(n) => {
@@ -417,7 +419,7 @@ impl Catalogue {
         };
         self.check_partitions(base, Some(partitions))?;
         if partitions < now {
-            let reason = format!("topic {base} has {now} partitions and cannot have fewer");
+            let reason = format!("cannot reduce the partition count of topic {base} below {now}");
             return Err(BrokerError::Invalid(reason));
         }
         let mut ids = record.ids.into_vec();
@@ -425,7 +427,7 @@ impl Catalogue {
         self.put(base, TopicRecord { ids: ids.into(), ..record })
     }
 
-    /// Deletes a topic, durably; see [`doom`]. Of one that is not persistent nothing is left.
+    /// Deletes a topic durably; see [`mark_deleted`]. A non-persistent topic leaves no data to remove.
     pub(crate) fn delete_topic(&self, base: &TopicName) -> Result<Option<Doomed>, BrokerError> {
         let TopicRecord { ids, only_in_use, .. } = self.record(base)?;
         let doomed = match base.domain() {
@@ -459,16 +461,16 @@ impl Catalogue {
         if let Some(topics) = self.table.write().topics_mut(&base.namespace()) {
             topics.insert(base.clone(), record);
         }
-        // Last: whoever is told of the change finds it here.
+        // Update the index last, so that a notified watcher finds the topic in the table.
         self.index.put(base, partitions, properties);
     }
 }
 
 impl Table {
-    /// Takes in what topics there are, in the order of their names. They are read here, and put into index and table by a
-    /// thread beside, which takes as long.
+    /// Loads all topics in name order. This thread reads the records while a second thread fills the index
+    /// and the table, which takes about as long.
     fn read(&mut self, records: &Records, index: &Index) -> Result<(), BrokerError> {
-        /// So many topics are handed over at once, and so many such parts may wait.
+        /// Topics per batch sent to the second thread, and the capacity of the channel in batches.
         const PART: usize = 4096;
         const WAITING: usize = 16;
         std::thread::scope(|scope| {
@@ -486,7 +488,7 @@ impl Table {
             records.visit(TOPICS, "", |name, record| {
                 part.push((TopicName::new(name)?, record));
                 if part.len() == PART {
-                    // It ends before this only by a panic, which the scope hands on.
+                    // The receiver ends early only by a panic, which the scope propagates.
                     let _panicked = sender.send(std::mem::replace(&mut part, Vec::with_capacity(PART)));
                 }
                 Ok::<_, BrokerError>(())
@@ -496,14 +498,14 @@ impl Table {
         })
     }
 
-    /// With topics that come in the order of their names, in which a table is made many times as fast.
+    /// Inserts topics that are sorted by name. Building a map from sorted input is many times faster.
     fn fill(&mut self, topics: Vec<(TopicName, TopicRecord)>) {
         let mut topics = topics.into_iter().peekable();
         while let Some(namespace) = topics.peek().map(|(name, _)| name.namespace()) {
             let of_it = std::iter::from_fn(|| topics.next_if(|(name, _)| name.is_in(&namespace)));
             let mut of_it: BTreeMap<_, _> = of_it.collect();
             let tenant = self.tenants.entry(namespace.tenant().to_owned()).or_default();
-            // There are two runs of it where it has topics of both domains.
+            // A namespace with topics in both domains appears in two runs.
             tenant.entry(namespace).or_default().append(&mut of_it);
         }
     }
@@ -529,7 +531,7 @@ fn check_properties(properties: &BTreeMap<String, String>) -> Result<(), BrokerE
     check_properties_of("topic", properties)
 }
 
-/// Checks how much somebody brings to be kept.
+/// Checks properties against the count and size limits. `owner_kind` names their owner in the error.
 pub(crate) fn check_properties_of(
     whose: &str,
     properties: &BTreeMap<String, String>,
@@ -537,8 +539,8 @@ pub(crate) fn check_properties_of(
     let bytes: usize = properties.iter().map(|(key, value)| key.len() + value.len()).sum();
     if properties.len() > MAX_PROPERTIES || bytes > MAX_PROPERTIES_BYTES {
         return Err(BrokerError::Invalid(format!(
-            "a {whose} may have {MAX_PROPERTIES} properties of {MAX_PROPERTIES_BYTES} bytes together, \
-             these are {} of {bytes} bytes",
+            "{whose} properties are limited to {MAX_PROPERTIES} entries and {MAX_PROPERTIES_BYTES} \
+                 bytes in total, but got {} entries and {bytes} bytes",
             properties.len()
         )));
     }

@@ -1,11 +1,11 @@
-//! What filters decided about messages lately, for people who ask why one was not delivered.
+//! Decision log: recent filter decisions, used to diagnose why a message was not delivered.
 //!
-//! Each subscription that is judged has a `Book`, and in it a `Page` for each batch: which versions judged, which
-//! entries, and what became of each message, in two bytes for as many as lie in a row and share it. So a batch costs an
-//! allocation or four, and a message next to nothing.
+//! Each filtered subscription has a `DecisionLog` with one `BatchRecord` per batch. A record holds the filter
+//! versions, the entries, and the outcomes, run-length encoded in two bytes per run. A batch therefore costs
+//! one to four allocations, and a message almost nothing.
 //!
-//! Growth: the books of all subscriptions together hold 16 MiB. When that is full, those that hold most give up
-//! what is oldest, first of batches that were accepted whole: what was not delivered is what people ask about.
+//! Memory: the logs of all subscriptions share 16 MiB. At the limit, the largest logs evict their oldest
+//! records. Fully accepted batches go first, because operators ask about undelivered messages.
 
 mod groups;
 mod traces;
@@ -25,24 +25,25 @@ pub(crate) use self::traces::Traces;
 pub use self::traces::{MAX_TRACES, Trace, Traced, Wanted};
 use crate::subscription::{Indexes, millis};
 
-/// What the record of all subscriptions takes, in bytes. Some 30 million messages of which a tenth passes.
+/// Memory limit for the logs of all subscriptions. It holds about 30 million messages if a tenth of them are
+/// accepted.
 const MAX_BYTES: usize = 16 << 20;
 
-/// What became of a message when it was judged.
+/// The outcome of evaluating a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum OutcomeKind {
-    /// Every filter accepted it.
+    /// Every filter accepted the message.
     Accepted,
-    /// A filter said no.
+    /// A filter rejected the message.
     Rejected,
-    /// A filter wants to be asked again.
+    /// A filter rescheduled the message for another evaluation.
     Rescheduled,
-    /// A filter failed on it, and it was delivered as the binding says.
+    /// A filter failed, and the binding's failure policy delivered the message.
     Delivered,
-    /// It could not be judged, and will be judged again.
+    /// The message could not be evaluated and will be retried.
     Withheld,
-    /// A filter broke on it, and it was acknowledged as the binding says.
+    /// A filter failed, and the binding's failure policy acknowledged the message without delivery.
     Discarded,
 }
 
@@ -50,7 +51,7 @@ impl OutcomeKind {
     const ALL: [Self; 6] =
         [Self::Accepted, Self::Rejected, Self::Rescheduled, Self::Delivered, Self::Withheld, Self::Discarded];
 
-    /// In one word.
+    /// Returns the outcome's name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Accepted => "accepted",
@@ -74,24 +75,24 @@ impl OutcomeKind {
     }
 }
 
-/// What was decided about one message at one time.
+/// The result of one evaluation of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// When, in milliseconds since 1970.
+    /// Time of the evaluation, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// The filters that stood between, in order, with the versions that judged.
+    /// The filter chain in order, with the versions that were used.
     pub filters: Arc<[FilterVersion]>,
-    /// What became of the message.
+    /// The outcome for the message.
     pub outcome: OutcomeKind,
-    /// Which of `filters` had the last word; or which failed, where the message was delivered all the same. `None`
-    /// where all accepted, or none could be asked.
+    /// Index in `filters` of the filter that decided, or of the one that failed if the message was delivered
+    /// anyway. `None` if all filters accepted or none could be called.
     pub by: Option<usize>,
-    /// Why it could not be judged.
+    /// The reason why the evaluation failed.
     pub reason: Option<String>,
 }
 
 impl Decision {
-    /// What each filter said, in one word: `accepted`, `rejected`, `rescheduled`, `failed`, or `not-asked`.
+    /// Returns each filter's verdict: `accepted`, `rejected`, `rescheduled`, `failed` or `not-asked`.
     pub fn said(&self) -> impl Iterator<Item = (&FilterVersion, &'static str)> {
         let word = |nth| match (self.by, self.outcome) {
             (None, OutcomeKind::Accepted) => "accepted",
@@ -107,12 +108,12 @@ impl Decision {
     }
 }
 
-/// Entries that were judged one after the other.
+/// Entries that were evaluated consecutively.
 #[derive(Debug)]
 enum Run {
-    /// Whole ones of one ledger without a gap, with as many messages each.
+    /// Consecutive complete entries of one ledger, each with the same number of messages.
     Whole { first: Position, entries: u32, messages: u32 },
-    /// These messages of one.
+    /// Some messages of one entry.
     Part { position: Position, indexes: Arc<[u32]> },
 }
 
@@ -124,7 +125,7 @@ impl Run {
         }
     }
 
-    /// Its messages in order, and whether each lies in a batch.
+    /// Returns the messages in order, each with whether it is part of a batch.
     fn places(&self) -> Box<dyn Iterator<Item = (MessagePlace, bool)> + '_> {
         match self {
             Self::Whole { first, entries, messages } => {
@@ -139,7 +140,7 @@ impl Run {
         }
     }
 
-    /// Which row of the run a message is.
+    /// Returns a message's row within the run.
     fn row_of(&self, MessagePlace { position, index }: MessagePlace) -> Option<u32> {
         match self {
             Self::Whole { first, entries, messages } => {
@@ -156,27 +157,28 @@ impl Run {
     }
 }
 
-/// Messages in a row that share what became of them.
+/// Consecutive messages with the same outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Same {
-    /// The [`OutcomeKind`], and from the fourth bit on which filter had the last word: a chain has 32 at most.
+    /// The [`OutcomeKind`] in the low three bits and the index of the deciding filter above them. A chain has
+    /// at most 32 filters.
     code: u8,
-    /// How many more there are beside the first.
+    /// Number of messages after the first.
     more: u8,
 }
 
 const KIND_BITS: u32 = 3;
 
-/// One message of a page.
+/// One message of a [`BatchRecord`].
 struct Judged {
     row: u32,
     place: MessagePlace,
     is_batched: bool,
-    /// See [`Same`].
+    /// See [`OutcomeRun`].
     code: u8,
 }
 
-/// What was decided about the messages of one batch.
+/// The decisions about the messages of one batch.
 #[derive(Debug)]
 pub(crate) struct Page {
     at: u64,
@@ -184,7 +186,8 @@ pub(crate) struct Page {
     runs: Vec<Run>,
     outcomes: Vec<Same>,
     failures: Vec<(u32, Arc<Failure>)>,
-    /// Why its entry could not be opened: then nothing was judged, and all share that.
+    /// The reason why the entry could not be decoded. If set, no message was evaluated and the reason applies
+    /// to all of them.
     unreadable: Option<Arc<str>>,
     rows: u32,
 }
@@ -202,7 +205,7 @@ impl Page {
         }
     }
 
-    /// Of messages of one entry that could not be opened.
+    /// Creates a record for the messages of an entry that could not be decoded.
     pub(crate) fn unreadable(
         filters: &Arc<[FilterVersion]>,
         position: Position,
@@ -217,12 +220,12 @@ impl Page {
         page
     }
 
-    /// Whether it is about no message.
+    /// Returns whether the record has no messages.
     pub(crate) fn is_empty(&self) -> bool {
         self.rows == 0
     }
 
-    /// An entry, or these messages of one: what became of each is to follow.
+    /// Adds an entry, or some of its messages. Their outcomes must be pushed next.
     pub(crate) fn entry(&mut self, position: Position, shape: &Indexes, messages: u32) {
         let Indexes::These(indexes) = shape else {
             if let Some(Run::Whole { first, entries, messages: each }) = self.runs.last_mut()
@@ -238,7 +241,7 @@ impl Page {
         self.runs.push(Run::Part { position, indexes: Arc::clone(indexes) });
     }
 
-    /// What became of the next message; `by` is the filter that had the last word.
+    /// Adds the outcome of the next message. `decided_by` is the index of the deciding filter.
     pub(crate) fn outcome(&mut self, outcome: &Outcome, by: u8) {
         let (kind, failure) = OutcomeKind::of(outcome);
         self.failures.extend(failure.map(|failure| (self.rows, Arc::clone(failure))));
@@ -258,7 +261,7 @@ impl Page {
         self.outcomes.iter().all(|same| same.code == OutcomeKind::Accepted as u8)
     }
 
-    /// What it takes, about.
+    /// Returns the approximate memory use in bytes.
     fn bytes(&self) -> usize {
         let parts = self.runs.iter().map(|run| match run {
             Run::Whole { .. } => 0,
@@ -273,7 +276,7 @@ impl Page {
             + self.unreadable.as_ref().map_or(0, |reason| reason.len())
     }
 
-    /// What was decided about a message, if it was among them.
+    /// Returns the decision about a message, if the record contains it.
     pub(crate) fn find(&self, place: MessagePlace) -> Option<Decision> {
         let mut before = 0;
         let row = self.runs.iter().find_map(|run| {
@@ -284,7 +287,7 @@ impl Page {
         self.decision(row?)
     }
 
-    /// Its messages, in the order in which they were judged.
+    /// Returns the messages in evaluation order.
     fn all(&self) -> impl Iterator<Item = Judged> {
         let codes = self.outcomes.iter();
         let codes = codes.flat_map(|same| std::iter::repeat_n(same.code, usize::from(same.more) + 1));
@@ -331,24 +334,24 @@ fn bytes_of(failure: &Failure) -> usize {
         }
 }
 
-/// The pages of one subscription.
+/// The decision log of one subscription.
 pub(crate) struct Book {
     pages: Mutex<Pages>,
-    /// Of all books.
+    /// Bytes used by all logs.
     total: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
 struct Pages {
-    /// Batches of which something was not accepted, oldest first.
+    /// Batches with at least one message that was not accepted, oldest first.
     others: VecDeque<Page>,
-    /// Those that were accepted whole.
+    /// Fully accepted batches, oldest first.
     accepted: VecDeque<Page>,
     bytes: usize,
 }
 
 impl Book {
-    /// What was decided about a message, the last time first, `most` times at most.
+    /// Returns up to `limit` decisions about a message, newest first.
     pub(crate) fn find(&self, place: MessagePlace, most: usize) -> Vec<Decision> {
         let pages = self.pages.lock();
         let mut found: Vec<Decision> = [&pages.others, &pages.accepted]
@@ -361,7 +364,7 @@ impl Book {
         found
     }
 
-    /// When the oldest decision was made that it knows of, in milliseconds since 1970.
+    /// Returns the time of the oldest retained decision, in milliseconds since the Unix epoch.
     pub(crate) fn since(&self) -> Option<u64> {
         let pages = self.pages.lock();
         [&pages.others, &pages.accepted].into_iter().filter_map(|pages| Some(pages.front()?.at)).min()
@@ -371,7 +374,7 @@ impl Book {
         self.pages.lock().bytes
     }
 
-    /// Gives up pages until it has so many bytes at most.
+    /// Evicts records until the log uses at most `limit` bytes.
     fn cut_to(&self, most: usize) {
         let mut pages = self.pages.lock();
         let before = pages.bytes;
@@ -389,13 +392,13 @@ impl Drop for Book {
     }
 }
 
-/// The record of all subscriptions.
+/// The decision logs of all subscriptions.
 pub(crate) struct Decisions {
     most: usize,
     total: Arc<AtomicUsize>,
-    /// Lock order: this, then the pages of a book.
+    /// Lock order: this lock, then a log's records.
     books: Mutex<Vec<Weak<Book>>>,
-    /// Who follows.
+    /// The open traces.
     pub(crate) traces: Traces,
 }
 
@@ -410,7 +413,7 @@ impl Decisions {
         Self { most, total: Arc::default(), books: Mutex::default(), traces: Traces::default() }
     }
 
-    /// For a subscription that is judged the first time.
+    /// Creates the log for a subscription at its first evaluation.
     pub(crate) fn book(&self) -> Arc<Book> {
         let book = Arc::new(Book { pages: Mutex::default(), total: Arc::clone(&self.total) });
         let mut books = self.books.lock();
@@ -420,7 +423,7 @@ impl Decisions {
         book
     }
 
-    /// Writes pages into a book, and makes room if that is too much.
+    /// Appends records to a log, and evicts old records if the memory limit is exceeded.
     pub(crate) fn keep(&self, book: &Book, new: impl IntoIterator<Item = Page>) {
         let mut bytes = 0;
         {
@@ -437,9 +440,9 @@ impl Decisions {
         }
     }
 
-    /// Takes a quarter away, so that it need not be done for each batch.
+    /// Frees a quarter of the limit, so that eviction does not run for every batch.
     fn make_room(&self) {
-        // Whoever does it does it for all.
+        // If another thread is already evicting, it does so for all logs.
         let Some(books) = self.books.try_lock() else { return };
         let books: Vec<Arc<Book>> = books.iter().filter_map(Weak::upgrade).collect();
         let level = level(books.iter().map(|book| book.bytes()).collect(), self.most / 4 * 3);
@@ -447,7 +450,7 @@ impl Decisions {
     }
 }
 
-/// What each may have at most, so that all together have no more than `most`: who has less keeps it.
+/// Returns the per-log cap that keeps the total within `limit`. Logs below the cap are left intact.
 fn level(mut sizes: Vec<usize>, most: usize) -> usize {
     sizes.sort_unstable();
     let (mut left, mut others) = (most, sizes.len());

@@ -1,125 +1,127 @@
-//! What the broker must know of a protocol's entries, without knowing the protocol.
+//! Entry decoder: the protocol-independent interface through which the broker reads entries.
 
 use bytes::Bytes;
 use weir_filter::{Messages, TopicName};
 
 use crate::subscription::KeyHash;
 
-/// Reads the entries of one protocol. `host` implements it over `wire`.
+/// Decodes the entries of one protocol. `host` implements it with `wire`.
 pub trait EntryDecoder: Send + Sync + 'static {
-    /// Opens an entry: decompresses and splits it. Called on a judging thread.
+    /// Decompresses an entry and splits it into messages. Called on a filter worker thread.
     ///
     /// # Errors
-    /// When not even the metadata of its messages can be read (a batch that is encrypted, corrupt or too large). Where the binding
-    /// says to deliver what breaks it is delivered then, else it is withheld: no filter has judged it, so
-    /// it is never acknowledged.
+    /// Fails if even the metadata of the messages cannot be read, because the batch is encrypted, corrupt or
+    /// too large. The entry is then delivered if the binding's failure policy is `deliver`, and withheld
+    /// otherwise. It is never discarded, because no filter has evaluated it.
     fn open(&self, entry: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError>;
 
-    /// The same ahead of time, for entries that take little more memory open than stored; `None` for others, which are opened
-    /// when they are judged, once for all subscriptions. Called on any thread that may wait.
+    /// Decodes an entry ahead of evaluation if its decoded form needs little extra memory. Returns `None` for
+    /// other entries, which are decoded at evaluation, once for all subscriptions. May be called on any
+    /// thread that can block.
     fn open_ahead(&self, _entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
         None
     }
 
-    /// Opens a message that came in several entries as one; `others` come behind the first, in order, and are all there.
+    /// Decodes a chunked message. `others` holds all chunks after the first, in order.
     ///
     /// # Errors
-    /// As [`open`](Self::open).
+    /// See [`decode`](Self::decode).
     fn open_whole(&self, first: &Bytes, others: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError>;
 
-    /// When the producer published the entry, in milliseconds since 1970: for seeking by time. Should
-    /// read the head of the entry only.
+    /// Returns the entry's publish time in milliseconds since the Unix epoch, for seeking by time. Should
+    /// read only the entry's metadata.
     ///
     /// # Errors
-    /// When the bytes are not an entry.
+    /// Fails if the bytes are not a valid entry.
     fn publish_time(&self, entry: &Bytes) -> Result<u64, DecodeError>;
 
-    /// What the entry's producer wants of those who deliver it. Should read the head of the entry only; one that cannot be
-    /// read wants nothing.
+    /// Returns the entry's delivery time and chunk information, or the default if they cannot be read. Should
+    /// read only the entry's metadata.
     fn head(&self, entry: &Bytes) -> Head;
 
-    /// Who sent the entry, and which of its messages it holds, by the numbers that their producer gave them. Should read
-    /// the head of the entry only; `None` if it cannot be read.
+    /// Returns the producer name and the sequence id of the entry, or `None` if they cannot be read. Should
+    /// read only the entry's metadata.
     fn sequence(&self, entry: &Bytes) -> Option<(String, Sequence)>;
 
-    /// The hash of the entry's key, by which key-shared subscriptions share entries. Should read the head of the entry
-    /// only; an entry whose head cannot be read has any.
+    /// Returns the hash of the entry's key, by which Key_Shared subscriptions route entries. Should read only
+    /// the entry's metadata. The hash is arbitrary if that cannot be read.
     fn key(&self, entry: &Bytes) -> KeyHash;
 }
 
-/// What a producer wants of those who deliver an entry.
+/// The fields of an entry's metadata that affect dispatch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// The time before which it is not to be delivered, in milliseconds since 1970.
+    /// Earliest delivery time, in milliseconds since the Unix epoch.
     pub deliver_at: Option<u64>,
-    /// It is one of several pieces of a message.
+    /// Set if the entry is a chunk of a larger message.
     pub piece: Option<Piece>,
 }
 
-/// The hash of what a producer calls a message: it may be of any length.
+/// Hash of the producer's identifier for a chunked message. The identifier itself may have any length.
 pub type MessageHash = u128;
 
-/// One of several entries that a message lies in: a consumer needs all of them.
+/// One entry of a chunked message. A consumer needs all chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Of what all pieces of the message say, and no other one's.
+    /// Hash of the identifier that all chunks of this message, and no others, carry.
     pub message: MessageHash,
-    /// It comes before the others.
+    /// Whether this is the first chunk.
     pub is_first: bool,
-    /// It comes after them.
+    /// Whether this is the last chunk.
     pub is_last: bool,
 }
 
-/// A producer's numbers of the messages in an entry: they grow from one entry to the next.
+/// The producer's sequence id for an entry. It increases from one entry to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sequence {
-    /// That of the last one.
+    /// Sequence id of the entry's last message.
     pub last: u64,
-    /// Whether the last one ends here: false for all chunks of a message but the last.
+    /// Whether the last message ends in this entry. False for all chunks except the last.
     pub is_whole: bool,
 }
 
-/// An entry whose messages can be seen one by one.
+/// A decoded entry whose messages can be read individually.
 pub trait OpenedEntry: Send + Sync {
-    /// How many messages it holds; at least 1.
+    /// Returns the number of messages, which is at least 1.
     fn len(&self) -> usize;
 
-    /// Never: an entry holds a message.
+    /// Returns false: an entry holds at least one message.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many bytes it takes unpacked, about: what holding it open costs.
+    /// Returns the approximate decompressed size, which is the memory cost of retaining the decoded entry.
     fn unpacked_bytes(&self) -> usize;
 
-    /// Whether it is a batch, so that single messages of it can be left out.
+    /// Returns whether the entry is a batch, from which individual messages can be removed.
     fn is_batch(&self) -> bool;
 
-    /// Appends one row for each message, in order. `topic` is where the entry lies, partition and all.
+    /// Appends one row per message, in order. `topic` is the entry's topic, including its partition suffix.
     fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>);
 
-    /// The entry rewritten to the messages at which `keep` is true: same producer, times, sequence ids
-    /// and compression, the count of messages to match. `keep` has [`len`](Self::len) items, at least
-    /// one of them true; only called on batches.
+    /// Rewrites the batch to contain only the messages for which `retain` is true. Producer, timestamps,
+    /// sequence ids and compression are preserved, and the message count is updated. `retain` has
+    /// [`len`](Self::len) items, of which at least one is true. Called only on batches.
     ///
     /// # Errors
-    /// When it cannot be written (a codec failed).
+    /// Fails if the compression codec fails.
     fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError>;
 
-    /// As [`keep`](Self::keep), with an empty slot in place of each other message and `padding` further empty slots at
-    /// the end, so that the kept messages keep their indexes.
+    /// Like [`retain`](Self::retain), but replaces each removed message with an empty slot, so that the
+    /// others keep their indexes. Appends `padding` further empty slots.
     ///
     /// # Errors
-    /// As `keep`.
+    /// See [`retain`](Self::retain).
     fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
 
-    /// Why its payload is missing from views, if only its metadata could be read: it is encrypted, for example.
+    /// Returns the reason why views lack the payload if only the metadata could be read, as for an encrypted
+    /// entry.
     fn payload_error(&self) -> Option<&DecodeError> {
         None
     }
 }
 
-/// Why an entry's messages cannot be seen.
+/// The reason why an entry cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry cannot be read: {0}")]
 pub struct DecodeError(pub String);

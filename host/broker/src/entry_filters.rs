@@ -1,7 +1,9 @@
-//! What Pulsar calls entry filters: the filters between a topic, or all topics of a namespace, and every subscription.
+//! Pulsar entry filters: filters that apply to every subscription of a topic, or of all topics in a
+//! namespace.
 //!
-//! They are bindings like others, written in Pulsar's way: a topic's by its name, a namespace's by a pattern. What a
-//! binding has beside the classes (a policy, configurations) stays when classes are named anew.
+//! They are ordinary bindings, managed through Pulsar's API. A topic's binding targets its name, and a
+//! namespace's binding a pattern. Setting new classes preserves the binding's failure policy and the filters'
+//! configurations.
 
 use weir_filter::{
     Binding, BindingError, ClassName, FilterRef, NamespaceName, OnFailure, Origin, Target, TopicName,
@@ -11,22 +13,22 @@ use crate::broker::Broker;
 use crate::error::BrokerError;
 
 impl Broker {
-    /// The classes of the filters between these topics and every subscription, in order; `None` if nobody has said.
+    /// Returns the classes of the entry filters set for `target`, in order, or `None` if none are set.
     pub fn entry_filters(&self, target: &Target) -> Option<Vec<ClassName>> {
         Some(classes(&*self.engine().bindings.of_all_subscriptions(target)?))
     }
 
-    /// The same of what holds for a topic: what was said of it, or else of its namespace, or of another pattern.
+    /// Returns the effective entry filters of a topic: its own, or else those of its namespace or of another
+    /// matching pattern.
     pub fn applied_entry_filters(&self, topic: &TopicName) -> Vec<ClassName> {
         let binding = self.engine().bindings.applied_to_all_subscriptions(topic);
         binding.map_or_else(Vec::new, |binding| classes(&binding))
     }
 
-    /// Puts filters between these topics and every subscription, in place of those there are. `names` are classes with
-    /// commas between.
+    /// Replaces the entry filters of `target`. `names` is a comma-separated list of classes.
     ///
     /// # Errors
-    /// When there is none in it, or one is not registered; see [`put_binding`](Self::put_binding).
+    /// Fails if the list is empty or a class is not registered. See also [`put_binding`](Self::put_binding).
     pub async fn set_entry_filters(&self, target: Target, names: &str) -> Result<(), BrokerError> {
         let bindings = &self.engine().bindings;
         let before = bindings.of_all_subscriptions(&target);
@@ -48,7 +50,7 @@ impl Broker {
         self.put_binding(binding).await
     }
 
-    /// Takes them away; whether there were any makes no difference.
+    /// Removes the entry filters of `target`. It is not an error if there are none.
     ///
     /// # Errors
     /// See [`remove_binding`](Self::remove_binding).
@@ -57,7 +59,7 @@ impl Broker {
     }
 }
 
-/// What covers all topics of a namespace.
+/// Returns the binding target that matches all topics of a namespace.
 pub fn of_namespace(namespace: &NamespaceName) -> Target {
     Target::Pattern(format!("{}/.*", weir_filter::literal(namespace.as_str())))
 }

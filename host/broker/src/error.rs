@@ -1,91 +1,90 @@
-//! What can go wrong, with one variant for each answer that differs.
+//! Broker errors, with one variant per distinct response to a client.
 
 use weir_filter::{BindingError, NameError};
 use weir_schema::SchemaError;
 use weir_store::StoreError;
 
-/// Why the broker did not do what it was asked. A protocol or REST handler turns it into a code, in one
-/// function for each protocol.
+/// The error of a broker operation. Each protocol, including REST, maps it to a code in a single function.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BrokerError {
-    /// No such topic, and it may not be made.
+    /// The topic does not exist and cannot be auto-created.
     #[error("topic {0} does not exist")]
     TopicNotFound(String),
-    /// No such namespace.
+    /// The namespace does not exist.
     #[error("namespace {0} does not exist")]
     NamespaceNotFound(String),
-    /// No such tenant.
+    /// The tenant does not exist.
     #[error("tenant {0} does not exist")]
     TenantNotFound(String),
-    /// No such subscription.
+    /// The subscription does not exist.
     #[error("subscription {0} does not exist")]
     SubscriptionNotFound(String),
-    /// No such message is or was there: the text says which.
+    /// The message does not exist or has been deleted.
     #[error("{0}")]
     MessageNotFound(String),
-    /// Filters took too long over messages that a person asked about: the text says how long.
+    /// A dry-run evaluation exceeded its limit.
     #[error("{0}")]
     TooSlow(String),
-    /// A message is not set aside: the text says which.
+    /// The message is not quarantined.
     #[error("{0}")]
     NotQuarantined(String),
-    /// A topic, namespace, tenant or subscription of that name is there already: the text says which.
+    /// A topic, namespace, tenant or subscription with this name already exists.
     #[error("{0} already exists")]
     AlreadyExists(String),
-    /// A producer of that name is connected, or another one is alone on the topic: the text says which.
+    /// A producer with this name is connected, or the topic has an exclusive producer.
     #[error("{0}")]
     ProducerBusy(String),
-    /// A producer wants to be alone on its topic and is not, or is not any more: the text says why. It does not come again.
+    /// A producer was denied exclusive access or has lost it. Its client does not reconnect.
     #[error("{0}")]
     ProducerFenced(String),
-    /// The subscription is exclusive and taken, or is shared in another way: the text says which.
+    /// The subscription already has an exclusive consumer, or has a different subscription type.
     #[error("{0}")]
     ConsumerBusy(String),
-    /// The keys that a consumer wants cannot be its own: the text says why.
+    /// The requested key hash ranges cannot be assigned to the consumer.
     #[error("{0}")]
     ConsumerAssign(String),
-    /// A topic, namespace, tenant or subscription is still used, and force was not asked for: the text
-    /// says by what.
+    /// A topic, namespace, tenant or subscription is in use, and the request was not forced.
     #[error("{0}")]
     InUse(String),
-    /// Asked for something that this broker does not do.
+    /// The broker does not support or permit the operation.
     #[error("{0}")]
     NotAllowed(String),
-    /// A value is out of its range: the text says which, and what would be right.
+    /// A value is out of range. The message names the value and the valid range.
     #[error("{0}")]
     Invalid(String),
-    /// A name cannot be one.
+    /// A name is invalid.
     #[error(transparent)]
     InvalidName(#[from] NameError),
     /// An entry is larger than `max_message_size`.
     #[error("an entry of {size} bytes exceeds the maximum message size of {max}")]
     TooLarge {
-        /// Its size in bytes.
+        /// The entry's size in bytes.
         size: usize,
-        /// The largest that is taken.
+        /// The maximum size in bytes.
         max: usize,
     },
-    /// There are as many of something as there may be: the text says of what, and how many.
+    /// A limit on the number of some resource has been reached.
     #[error("{0}")]
     TooMany(String),
-    /// The broker is draining, or the topic, producer or consumer has been closed under the caller.
+    /// The broker is draining, or the topic, producer or consumer was closed during the call.
     #[error("{0}")]
     Closing(String),
     /// The store could not read or write.
     #[error(transparent)]
     Storage(#[from] StoreError),
-    /// A schema is none, or does not go with the topic's.
+    /// A schema is invalid or incompatible with the topic's schemas.
     #[error(transparent)]
     Schema(#[from] SchemaError),
-    /// A binding was refused.
+    /// A binding was rejected.
     #[error(transparent)]
     Binding(#[from] BindingError),
 }
 
 impl BrokerError {
-    /// A helper task ended without an answer: only while the runtime shuts down, or after a bug's panic.
+    /// Returns the error for a helper task that ended without a result. That happens only during runtime
+    /// shutdown or after a panic.
     pub(crate) fn lost(what: &str) -> Self {
-        Self::Closing(format!("{what} was given up: the broker is stopping"))
+        Self::Closing(format!("{what} was aborted because the broker is stopping"))
     }
 }

@@ -1,4 +1,4 @@
-//! What the broker has at this moment, in sums: for metrics, which name no topic.
+//! Broker-wide metrics: current totals without topic labels.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,52 +7,52 @@ use weir_filter::TopicName;
 use crate::broker::Broker;
 use crate::stats::FilterStats;
 
-/// Sums over everything that there is. Those of subscriptions are of loaded topics only: the others have
-/// nobody connected and judge nothing.
+/// A snapshot of broker-wide totals. Subscription totals cover loaded topics only; other topics have no
+/// clients and evaluate nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Topics, a partitioned one counted once.
+    /// Topics, with a partitioned topic counted once.
     pub topics: u64,
-    /// Topics that entries lie in: partitions one by one.
+    /// Topics, with each partition counted separately.
     pub partitions: u64,
-    /// Those of them that are loaded.
+    /// Loaded topics, with each partition counted separately.
     pub loaded: u64,
-    /// Their subscriptions.
+    /// Subscriptions of loaded topics.
     pub subscriptions: u64,
-    /// Of these, those that wait at their cursor because of a filter.
+    /// Subscriptions whose delivery is paused because of a filter.
     pub paused_subscriptions: u64,
     /// Connected producers.
     pub producers: u64,
     /// Connected consumers.
     pub consumers: u64,
-    /// Messages out at consumers.
+    /// Messages dispatched to consumers and not yet acknowledged.
     pub unacked_messages: u64,
-    /// Messages that wait because a filter broke on them.
+    /// Messages withheld after a filter failure.
     pub withheld_messages: u64,
-    /// Messages that wait because a filter rescheduled them.
+    /// Messages that a filter has rescheduled.
     pub rescheduled_messages: u64,
-    /// Messages that are set aside.
+    /// Quarantined messages.
     pub quarantined_messages: u64,
-    /// Judging threads that an extension holds.
+    /// Filter worker threads that are blocked in an extension.
     pub held_threads: u64,
-    /// Bytes of entries in memory on their way to consumers, overhead included.
+    /// Bytes of entries in memory for pending deliveries, including overhead.
     pub delivering_bytes: u64,
-    /// Deleted topics whose entries still take room.
+    /// Deleted topics whose disk space has not been reclaimed yet.
     pub topics_to_remove: u64,
-    /// The store cannot be written at this moment.
+    /// Whether writes to the store are currently failing.
     pub store_failing: bool,
-    /// How often writing it has failed since the start.
+    /// Failed store writes since start-up.
     pub store_failures: u64,
-    /// Ledgers that were offloaded since the start …
+    /// Ledgers offloaded since start-up.
     pub ledgers_offloaded: u64,
-    /// … how often that failed …
+    /// Failed ledger offloads since start-up.
     pub offload_failures: u64,
-    /// … and objects that nothing knew of.
+    /// Orphan objects found in the object store since start-up.
     pub orphan_objects: u64,
 }
 
 impl Figures {
-    /// Adds what a subscription has.
+    /// Adds the totals of one subscription.
     pub(crate) fn add(&mut self, one: &SubscriptionFigures) {
         self.subscriptions += 1;
         self.paused_subscriptions += u64::from(one.paused);
@@ -64,18 +64,18 @@ impl Figures {
     }
 }
 
-/// What filters have said at one subscription.
+/// The filter statistics of one subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filtered {
-    /// The topic, partition and all.
+    /// The topic, including its partition suffix.
     pub topic: TopicName,
     /// The subscription.
     pub subscription: String,
-    /// Since its topic was loaded.
+    /// The statistics since the topic was loaded.
     pub stats: FilterStats,
 }
 
-/// What waits at one subscription.
+/// The current totals of one subscription.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SubscriptionFigures {
     pub paused: bool,
@@ -87,8 +87,8 @@ pub(crate) struct SubscriptionFigures {
 }
 
 impl Broker {
-    /// The subscriptions whose messages have been judged, in order of their names, at most so many, and how many more
-    /// there are. As costly as [`figures`](Self::figures).
+    /// Returns the filter statistics of up to `limit` subscriptions that have evaluated messages, sorted by
+    /// name, and the number of subscriptions omitted. Costs as much as [`metrics`](Self::metrics).
     pub fn filtered(&self, most: usize) -> (Vec<Filtered>, usize) {
         let mut all: Vec<Filtered> = self.loaded().iter().flat_map(|topic| topic.filtered()).collect();
         all.sort_by(|a, b| (&a.topic, &a.subscription).cmp(&(&b.topic, &b.subscription)));
@@ -97,9 +97,9 @@ impl Broker {
         (all, more)
     }
 
-    /// Sums of this moment. Takes the locks of each loaded topic and its subscriptions in turn, for a moment
-    /// each, and reads no disk and calls no extension: some milliseconds for ten thousand topics. Not for async
-    /// threads.
+    /// Returns the current totals. Briefly locks each loaded topic and subscription, without disk I/O or
+    /// extension calls. Takes a few milliseconds for ten thousand topics, so do not call it on an async
+    /// thread.
     pub fn figures(&self) -> Figures {
         let (topics, partitions) = self.catalogue().count();
         let engine = self.engine();

@@ -1,4 +1,4 @@
-//! Judging stored messages for people who ask: nothing is delivered, acknowledged or counted.
+//! Dry-run evaluation of stored messages for operators. Nothing is delivered, acknowledged or counted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,26 +12,26 @@ use crate::error::BrokerError;
 use crate::subscription::{BacklogAnalysis, For, Indexes, Task, judge};
 use crate::topic::Topic;
 
-/// So many judge at one time, each on a thread of its own; others wait.
+/// Maximum number of concurrent dry runs, each on its own thread. Further requests wait.
 const MAX_INSPECTIONS: usize = 2;
 
-/// How long somebody waits for an answer. Nothing ends a call of a native library.
+/// Time that a caller waits for a dry run. A call into a native library cannot be interrupted.
 const LONGEST: Duration = Duration::from_secs(50);
 
-/// What filters say of a message now.
+/// The result of evaluating a stored message again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Again {
-    /// No binding covers the subscription: everything is delivered.
+    /// No binding covers the subscription, so every message is delivered.
     Unfiltered,
-    /// Its filters cannot be called: why.
+    /// The filters cannot be called, for the given reason.
     Paused(String),
-    /// They were asked.
+    /// The filters evaluated the message.
     Judged(Decision),
-    /// Its entry is not stored any more.
+    /// The entry is no longer stored.
     Gone,
 }
 
-/// Who judges for people at this moment.
+/// Limits the number of concurrent dry runs.
 pub(crate) struct Inspections(Arc<Semaphore>);
 
 impl Default for Inspections {
@@ -41,7 +41,7 @@ impl Default for Inspections {
 }
 
 impl Inspections {
-    /// Runs `work` on a thread of its own, which stands back.
+    /// Runs `work` on a dedicated low-priority thread.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Worker) -> Result<T, BrokerError> + Send + 'static,
@@ -53,15 +53,16 @@ impl Inspections {
             let thread = std::thread::Builder::new().name("weir-inspect".to_owned());
             let started = thread.spawn(move || {
                 let _place = place;
-                // Who asked may have gone.
+                // The caller may have stopped waiting.
                 drop(tell.send(Worker::for_people(work)));
             });
-            started.map_err(|error| BrokerError::TooMany(format!("no thread to judge on: {error}")))?;
-            told.await.map_err(|_panicked| BrokerError::lost("judging"))?
+            started.map_err(|error| BrokerError::TooMany(format!("cannot start a thread for the dry run: {error}")))?;
+            told.await.map_err(|_panicked| BrokerError::lost("the dry run"))?
         };
         tokio::time::timeout(LONGEST, done).await.unwrap_or_else(|_elapsed| {
             let reason = format!(
-                "there is no answer after {} s: a filter is very slow or does not come back, or others ask, too",
+                "dry run timed out after {} s: a filter is very slow or hangs, or other dry runs are \
+                     in progress",
                 LONGEST.as_secs()
             );
             Err(BrokerError::TooSlow(reason))
@@ -70,11 +71,12 @@ impl Inspections {
 }
 
 impl Topic {
-    /// What the filters of a subscription would make of its backlog, from `from` on or all of it. Looks at some thousand
-    /// entries at most, and says whether that was all.
+    /// Evaluates a subscription's backlog as a dry run, starting at `from` or at the mark-delete position.
+    /// Scans about 10,000 entries at most, and reports whether it reached the end.
     ///
     /// # Errors
-    /// When there is no such subscription, its filters cannot be called or take too long, or the store cannot be read.
+    /// Fails if the subscription does not exist, its filters cannot be called or time out, or the store
+    /// cannot be read.
     pub async fn analyze_backlog(
         &self,
         subscription: &str,
@@ -85,10 +87,11 @@ impl Topic {
         engine.inspections.run(move |worker| subscription.analyze(worker, from)).await
     }
 
-    /// Has the filters of a subscription judge a message once more, for nobody. A version on trial is asked alone.
+    /// Evaluates one message again with the subscription's filters, as a dry run. For a version on trial,
+    /// only that version is called.
     ///
     /// # Errors
-    /// As [`why`](Self::why); and when filters take too long ([`BrokerError::TooSlow`]).
+    /// See [`diagnose`](Self::diagnose). Returns [`BrokerError::TooSlow`] if the filters time out.
     pub async fn judge_again(
         &self,
         subscription: &str,

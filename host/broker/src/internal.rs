@@ -1,8 +1,8 @@
-//! What a topic tells of its ledgers and cursors. Plain data under Pulsar's names: a caller makes JSON of it.
+//! Internal topic statistics: ledgers and cursors, as plain data that the caller serializes to JSON.
 //!
-//! Source of the names: Pulsar's `PersistentTopicInternalStats`, `ManagedLedgerInternalStats`. Only members that
-//! this broker really knows are here; clients take missing ones for 0. As Pulsar's, the last ledger, which is
-//! open, is listed with nothing in it: what it holds is said beside.
+//! Field names follow Pulsar's `PersistentTopicInternalStats` and `ManagedLedgerInternalStats`. Fields that
+//! this broker does not track are omitted; clients read them as 0. As in Pulsar, the open ledger is listed as
+//! empty, and its size is reported in separate fields.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,79 +12,79 @@ use weir_store::{LedgerInfo, Position};
 
 use crate::stats::SubscriptionStats;
 
-/// A topic, or one partition.
+/// Internal statistics of a non-partitioned topic or of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InternalStats {
-    /// Entries taken since the topic was loaded.
+    /// Entries added since the topic was loaded.
     pub entries_added_counter: u64,
-    /// Entries that are there.
+    /// Entries currently stored.
     pub number_of_entries: u64,
-    /// Their bytes.
+    /// Size of the stored entries in bytes.
     pub total_size: u64,
-    /// Entries of the open ledger.
+    /// Entries in the open ledger.
     pub current_ledger_entries: u64,
-    /// Their bytes.
+    /// Size of the open ledger in bytes.
     pub current_ledger_size: u64,
-    /// When it was begun, as `2026-11-30T09:00:00.000Z`.
+    /// Creation time of the open ledger, such as `2026-11-30T09:00:00.000Z`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_ledger_created_timestamp: Option<String>,
-    /// The last durable entry, `ledger:entry`; `-1:-1` before the first.
+    /// Position of the last durable entry as `ledger:entry`, or `-1:-1` if there is none.
     pub last_confirmed_entry: String,
     /// `LedgerOpened`, or `None` before the first entry.
     pub state: &'static str,
     /// The ledgers, oldest first.
     pub ledgers: Vec<InternalLedger>,
-    /// Subscriptions by name.
+    /// Cursors by subscription name.
     pub cursors: BTreeMap<String, InternalCursor>,
-    /// Ledgers of schemas: none are kept.
+    /// Always empty: schemas are not stored in ledgers.
     pub schema_ledgers: [InternalLedger; 0],
-    /// The ledger of compacted messages: none.
+    /// A placeholder: topics are not compacted.
     pub compacted_ledger: CompactedLedger,
 }
 
-/// A ledger.
+/// Internal statistics of a ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InternalLedger {
-    /// Its number.
+    /// The ledger id.
     pub ledger_id: u64,
-    /// Its entries; 0 while it is open.
+    /// Number of entries, or 0 while the ledger is open.
     pub entries: u64,
-    /// Their bytes; 0 while it is open.
+    /// Size in bytes, or 0 while the ledger is open.
     pub size: u64,
-    /// Whether it lies in an object store.
+    /// Whether the ledger has been offloaded to an object store.
     pub offloaded: bool,
-    /// Always false: there is one copy.
+    /// Always false: ledgers are not replicated.
     pub under_replicated: bool,
 }
 
-/// A subscription's cursor.
+/// Internal statistics of a subscription's cursor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InternalCursor {
-    /// Everything up to here is acknowledged; `-1:-1` before the first entry.
+    /// Position up to which all entries are acknowledged, or `-1:-1` before the first entry.
     pub mark_delete_position: String,
-    /// What is read next; `-1:-1` if nothing was read yet.
+    /// Position of the next read, or `-1:-1` if nothing has been read.
     pub read_position: String,
-    /// Entries that are acknowledged, counted so that what was added less this is the backlog: below 0 for a subscription
-    /// that had one when the topic was loaded.
+    /// Acknowledged entries, offset so that `entries_added_counter` minus this value is the backlog. Can be
+    /// negative if the subscription had a backlog when the topic was loaded.
     pub messages_consumed_counter: i64,
     /// Whether a consumer is connected.
     pub active: bool,
-    /// Entries that are not acknowledged.
+    /// Unacknowledged entries.
     pub number_of_entries_since_first_not_acked_message: u64,
-    /// Runs of acknowledged entries beyond the mark-delete position.
+    /// Ranges of acknowledged entries after the mark-delete position.
     pub total_non_contiguous_deleted_messages_range: u64,
-    /// -1: cursors are not kept in ledgers.
+    /// Always -1: cursors are not stored in ledgers.
     pub cursor_ledger: i64,
-    /// -1, for the same reason.
+    /// Always -1: cursors are not stored in ledgers.
     pub cursor_ledger_last_entry: i64,
-    /// `NoLedger`.
+    /// Always `NoLedger`.
     pub state: &'static str,
 }
 
-/// No ledger of compacted messages.
+/// Placeholder for the compacted ledger, which does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CompactedLedger {
@@ -102,7 +102,7 @@ impl Default for CompactedLedger {
 }
 
 impl InternalStats {
-    /// From a topic's ledgers, oldest first, and its last durable entry.
+    /// Builds the statistics from a topic's ledgers, oldest first, and its last durable entry.
     pub(crate) fn of(ledgers: &[LedgerInfo], last: Option<Position>) -> Self {
         let mut stats = Self {
             number_of_entries: ledgers.iter().map(|one| one.holds.entries).sum(),
@@ -134,7 +134,7 @@ impl InternalStats {
 }
 
 impl InternalCursor {
-    /// Of a topic that took so many entries since it was loaded.
+    /// Builds the cursor statistics. `entries_added` counts the topic's entries since it was loaded.
     pub(crate) fn of(stats: SubscriptionStats, entries_added: u64) -> Self {
         Self {
             active: !stats.consumers.is_empty(),
@@ -150,7 +150,7 @@ impl InternalCursor {
     }
 }
 
-/// `ledger:entry`, as Pulsar writes positions.
+/// Formats a position as Pulsar does: `ledger:entry`.
 pub(crate) fn spell(position: Option<Position>) -> String {
     position.map_or("-1:-1".to_owned(), |position| format!("{}:{}", position.ledger, position.entry))
 }

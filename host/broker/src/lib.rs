@@ -1,11 +1,15 @@
-//! The embedded broker: tenants, namespaces, topics, subscriptions, dispatch.
+//! The embedded broker: tenants, namespaces, topics, subscriptions and dispatch.
 //!
-//! Knows no socket, frame, protobuf or JSON over HTTP: a protocol's listener hands it names and bytes,
-//! gives it one [`EntryDecoder`], and takes [`Delivery`]s from a [`Deliveries`].
+//! This crate has no sockets, frames, protobuf or HTTP. A protocol listener passes it names and bytes,
+//! supplies an [`EntryDecoder`], and receives each [`Delivery`] from a [`Deliveries`] stream.
 //!
-//! A message's way: [`Producer::publish`] → the store → the subscription's dispatch task reads a batch →
-//! one hop to a judging thread, if a binding covers the subscription → a consumer with permits →
-//! [`Consumer::acknowledge`] → the cursor, written.
+//! The path of a message:
+//!
+//! 1. [`Producer::publish`] appends it to the store.
+//! 2. The subscription's dispatcher reads a batch of entries.
+//! 3. If a binding covers the subscription, a filter worker evaluates the batch.
+//! 4. The dispatcher passes the entry to a consumer that has permits.
+//! 5. [`Consumer::acknowledge`] updates the cursor, which is then persisted.
 
 pub mod broker;
 mod budget;

@@ -1,7 +1,8 @@
-//! Offloading by itself: looks after loaded topics when one of their ledgers was closed, and from time to time; and
-//! deletes objects that no ledger needs.
+//! Automatic offloading. Checks loaded topics when a ledger closes and periodically, and deletes objects that
+//! no ledger references.
 //!
-//! What is offloaded when is said by `policy`; a topic's part is in `topic/offload.rs`, the work itself in the store.
+//! `policy` decides what is offloaded and when. The per-topic logic is in `topic/offload.rs`, and the store
+//! does the transfer.
 
 pub(crate) mod policy;
 
@@ -23,14 +24,15 @@ use crate::topic::{Engine, OffloadStatus, Offloading, Topic};
 
 use policy::{OffloadPolicy, OffloadRule, Policies};
 
-/// What may be chosen about offloading.
+/// Offload configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffloadOptions {
-    /// What holds for topics of which neither their own nor their namespace's policy says otherwise.
+    /// Defaults for settings that neither the topic policy nor the namespace policy specifies.
     pub rule: OffloadRule,
-    /// How many topics are offloaded at one time. Pulsar: `managedLedgerOffloadMaxThreads`, 2.
+    /// Maximum number of topics that offload concurrently. Default: 2. Pulsar:
+    /// `managedLedgerOffloadMaxThreads`.
     pub at_once: usize,
-    /// How often the object store is searched for objects that nothing knows of. Default: a day.
+    /// Interval between scans of the object store for orphan objects. Default: one day.
     pub sweep: Duration,
 }
 
@@ -40,7 +42,7 @@ impl Default for OffloadOptions {
     }
 }
 
-/// What has become of ledgers since the start.
+/// Offload counters since start-up.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) ledgers: AtomicU64,
@@ -48,25 +50,26 @@ pub(crate) struct Tally {
     pub(crate) orphans: AtomicU64,
 }
 
-/// What all topics share of it.
+/// Offload state shared by all topics.
 pub(crate) struct Offloads {
     pub(crate) store: Offload,
     pub(crate) policies: Policies,
-    /// One for each ledger that may be written or read back at a time …
+    /// Limits how many ledgers are uploaded or read back concurrently.
     pub(crate) turns: Semaphore,
-    /// … and for each topic that may look whether it has one: that waits for no object store.
+    /// Limits how many topics list their ledgers concurrently. It is separate so that listing never waits for
+    /// the object store.
     pub(crate) looks: Semaphore,
-    /// Of topics that were unloaded, as long as something of them goes on. Held for moments.
+    /// Offloads that are still running for unloaded topics. Held briefly.
     left: Mutex<HashMap<TopicId, Weak<Offloading>>>,
     pub(crate) tally: Tally,
-    /// Ledgers whose object was not there when the store was searched last: they are offloaded again. Held for moments.
+    /// Ledgers whose object was missing at the last scan. They will be offloaded again. Held briefly.
     pub(crate) missing: Mutex<HashSet<(TopicId, u64)>>,
-    /// Topics of which a ledger was closed; one name for each ledger.
+    /// Receives the topic's name for each closed ledger.
     closed: mpsc::UnboundedSender<TopicName>,
 }
 
 impl Offloads {
-    /// What comes out of the channel is for [`follow`].
+    /// Creates the shared state, and the receiver to pass to [`offload_due_ledgers`].
     pub(crate) fn open(
         store: Offload,
         records: &Records,
@@ -80,27 +83,28 @@ impl Offloads {
         Ok((Self { store, policies, turns, looks, left, tally, missing, closed }, told))
     }
 
-    /// A topic is unloaded, and its offload may go on.
+    /// Retains the offload state of a topic that is being unloaded, because its offload may continue.
     pub(crate) fn leave(&self, topic: TopicId, offloading: &Arc<Offloading>) {
         let mut left = self.left.lock();
         left.retain(|_, other| other.strong_count() > 0);
         left.insert(topic, Arc::downgrade(offloading));
     }
 
-    /// For a topic that is loaded: what was left of it, if anything.
+    /// Returns the offload state for a topic that is being loaded, reusing that of an offload which is still
+    /// running.
     pub(crate) fn take_over(&self, topic: TopicId) -> Arc<Offloading> {
         self.left.lock().remove(&topic).and_then(|left| left.upgrade()).unwrap_or_default()
     }
 
-    /// A ledger of this topic was closed. Does not wait.
+    /// Signals that a ledger of the topic has been closed. Does not block.
     pub(crate) fn ledger_closed(&self, topic: &TopicName) {
-        // Nobody listens where nothing is offloaded.
+        // There is no receiver if no object store is configured.
         let _nobody = self.closed.send(topic.clone());
     }
 }
 
-/// Has ledgers offloaded, and objects deleted, in the background: of the topics that `loaded` gives, as long as what it
-/// asks is there. Does nothing where there is no object store.
+/// Starts the background tasks that offload the ledgers of loaded topics and delete unreferenced objects.
+/// They end when the broker is dropped. Does nothing without an object store.
 pub(crate) fn start<T: Send + Sync + 'static>(
     engine: &Engine,
     of: Weak<T>,
@@ -116,7 +120,8 @@ pub(crate) fn start<T: Send + Sync + 'static>(
     tasks.spawn(tidy(Arc::downgrade(offloads), every, options.offload.sweep, stop.child_token()));
 }
 
-/// Looks after the topics of which a ledger was closed, at once, and after all loaded ones from time to time.
+/// Offloads due ledgers: immediately for a topic whose ledger has closed, and periodically for all loaded
+/// topics.
 async fn follow<T: Send + Sync + 'static>(
     of: Weak<T>,
     loaded: fn(&T, Option<&TopicName>) -> Vec<Arc<Topic>>,
@@ -136,7 +141,7 @@ async fn follow<T: Send + Sync + 'static>(
     }
 }
 
-/// Deletes objects that no ledger needs, from time to time, and searches the store for others.
+/// Periodically deletes objects that no ledger references any more, and scans the object store for orphans.
 async fn tidy(offloads: Weak<Offloads>, every: Duration, sweep_every: Duration, stop: CancellationToken) {
     let mut swept: Option<Instant> = None;
     loop {
@@ -151,7 +156,7 @@ async fn tidy(offloads: Weak<Offloads>, every: Duration, sweep_every: Duration, 
             let go_on = || !stop.is_cancelled();
             let deleted = offloads.store.clean(&go_on)?;
             if deleted > 0 {
-                tracing::info!(objects = deleted, "objects that no ledger needs any more were deleted");
+                tracing::info!(objects = deleted, "deleted objects that no ledger references any more");
             }
             if sweeps {
                 sweep(&offloads, &go_on)?;
@@ -161,75 +166,79 @@ async fn tidy(offloads: Weak<Offloads>, every: Duration, sweep_every: Duration, 
         match tokio::task::spawn_blocking(work).await {
             Ok(Ok(())) if sweeps => swept = Some(Instant::now()),
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "objects were not looked after; trying again later"),
-            Err(_) => tracing::error!("looking after objects panicked; trying again later"),
+            Ok(Err(error)) => tracing::warn!(%error, "object store clean-up failed; will retry"),
+            Err(_) => tracing::error!("object store clean-up panicked; will retry"),
         }
     }
 }
 
 fn sweep(offloads: &Offloads, go_on: &dyn Fn() -> bool) -> Result<(), weir_store::StoreError> {
     let swept = offloads.store.sweep(go_on)?;
-    tracing::debug!(objects = swept.objects, "the object store was searched");
+    tracing::debug!(objects = swept.objects, "scanned the object store");
     if swept.orphans > 0 {
         offloads.tally.orphans.fetch_add(swept.orphans, Ordering::Relaxed);
-        tracing::warn!(objects = swept.orphans, names = ?swept.names, "objects that nothing knew of were deleted");
+        tracing::warn!(objects = swept.orphans, names = ?swept.names, "deleted orphan objects");
     }
     if !swept.foreign.is_empty() {
         tracing::error!(
             names = ?swept.foreign,
-            "objects were not written from this data folder, and stay: is it a backup? Delete them if no other copy needs them"
+            "found objects that were not written from this data directory, which may be a restored \
+                 backup; they were left in place, so delete them if no other copy needs them"
         );
     }
     for (topic, ledger) in &swept.to_offload_again {
-        tracing::warn!(topic = topic.0, ledger, "the object of a ledger is gone; it is offloaded again");
+        tracing::warn!(topic = topic.0, ledger, "ledger object is missing from the object store; offloading the ledger again");
     }
     *offloads.missing.lock() = swept.to_offload_again.into_iter().collect();
     for (topic, ledger) in swept.lost {
         tracing::error!(
             topic = topic.0,
             ledger,
-            "a ledger is lost: its object is gone from the object store, and its copy on disk was dropped"
+            "ledger is lost: its object is missing from the object store and its local copy has been \
+                 deleted"
         );
     }
     Ok(())
 }
 
 impl Broker {
-    /// Begins to offload everything of a topic, or of one partition, in front of a position; how that goes is told by
-    /// [`offload_status`](Self::offload_status).
+    /// Starts offloading the ledgers of a topic or partition that precede a position.
+    /// [`offload_status`](Self::offload_status) reports the progress.
     ///
     /// # Errors
-    /// When it does not exist (a partitioned base has no ledgers), or an offload that was asked for runs.
+    /// Fails if the topic does not exist or a manual offload is already running. A partitioned base topic has
+    /// no ledgers.
     pub async fn trigger_offload(&self, name: &TopicName, before: Position) -> Result<(), BrokerError> {
         self.topic(name, false).await?.trigger_offload(before)
     }
 
-    /// How the last offload of a topic that was asked for stands.
+    /// Returns the status of a topic's last manual offload.
     ///
     /// # Errors
-    /// When it does not exist (a partitioned base has no ledgers).
+    /// Fails if the topic does not exist. A partitioned base topic has no ledgers.
     pub async fn offload_status(&self, name: &TopicName) -> Result<OffloadStatus, BrokerError> {
         Ok(self.topic(name, false).await?.offload_status())
     }
 
-    /// What a namespace or a topic says about offloading; empty if nobody has said anything.
+    /// Returns the offload policy of a namespace or topic, which is empty if none is set.
     ///
     /// # Errors
-    /// When it does not exist.
+    /// Fails if the namespace or topic does not exist.
     pub fn offload_policy(&self, of: &PolicyOf) -> Result<OffloadPolicy, BrokerError> {
         self.check_exists(of)?;
         Ok(self.engine().offloads.policies.table().get(of))
     }
 
-    /// What holds for a topic, all levels together.
+    /// Returns a topic's effective offload settings, merged from all levels.
     pub fn offload_rule(&self, topic: &TopicName) -> OffloadRule {
         self.engine().offloads.policies.rule(topic)
     }
 
-    /// Changes what a namespace or a topic says about offloading, durably; it is in force when this returns.
+    /// Updates the offload policy of a namespace or topic. The change is active and durable when this
+    /// returns.
     ///
     /// # Errors
-    /// When it does not exist.
+    /// Fails if the namespace or topic does not exist.
     pub async fn change_offload_policy(
         self: &Arc<Self>,
         of: PolicyOf,
@@ -240,7 +249,7 @@ impl Broker {
             let policies = broker.engine().offloads.policies.table();
             policies.change(&of, || broker.check_exists(&of), change)
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a change"))??;
+        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a policy change"))??;
         if self.engine().offloads.store.address().is_some() {
             self.loaded().iter().for_each(Topic::offload_what_is_due);
         }

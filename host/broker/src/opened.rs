@@ -1,11 +1,11 @@
-//! Entries that are opened once for all subscriptions of their topic.
+//! Cache of decoded entries, shared by the subscriptions of a topic.
 //!
-//! To unpack a batch and find its messages takes many times as long as to judge them. Where several subscriptions of a topic
-//! have filters, whoever comes to a batch first leaves it open for the others, with a view of the properties that he has
-//! read. Messages that came one by one, and not packed, are shared by `runs.rs`.
+//! Decompressing and splitting a batch takes many times longer than evaluating its messages. If a topic has
+//! several filtered subscriptions, the first to reach a batch caches it for the others, with a view of the
+//! properties that it has read. `unbatched.rs` handles messages that are neither batched nor compressed.
 //!
-//! Growth: [`KEPT_BYTES`] for the batches of all topics, and as much for their runs. Subscriptions that are further apart than
-//! that open entries for themselves.
+//! Memory: [`CACHE_BYTES`] for the batches of all topics, and the same again for runs of unbatched messages.
+//! Subscriptions that are further apart than that decode entries separately.
 
 mod runs;
 
@@ -24,20 +24,21 @@ use crate::topic::Core;
 use runs::Run;
 pub(crate) use runs::are_of_one_run;
 
-/// What all batches that are left open may take, stored, unpacked and viewed. All runs may take as much again.
+/// Capacity of each of the two caches, counting stored bytes, decompressed bytes and views.
 const KEPT_BYTES: u64 = 16 << 20;
 
-/// What one takes beside that.
+/// Additional bytes charged per cached item.
 const OVERHEAD_BYTES: usize = 512;
 
-/// What is left open.
+/// The broker-wide cache of decoded entries.
 pub(crate) struct LeftOpen {
     batches: Cache<(TopicId, Position), Arc<OpenBatch>, Size>,
-    /// By their first entry, and how many they have; `None` if one of those is of another kind.
+    /// Keyed by first entry and entry count. The value is `None` if an entry of the run is not eligible.
     runs: Cache<(TopicId, Position, usize), Option<Arc<Run>>, Size>,
 }
 
-/// Held by a topic, and by each of its subscriptions as long as it has consumers and filters judge for it.
+/// Counts the users of a topic's cached entries. The topic holds one clone, as does each filtered
+/// subscription while it has consumers.
 #[derive(Clone, Default)]
 pub(crate) struct Sharers(Arc<()>);
 
@@ -45,14 +46,15 @@ pub(crate) struct Sharers(Arc<()>);
 pub(crate) enum Opened {
     Own(Box<dyn OpenedEntry>),
     Shared(Arc<OpenBatch>),
-    /// It has one message, which is viewed with the others of its run: by the entry that `ends` that.
+    /// A single message that is viewed together with its run. Only the run's last entry has `completed_run`,
+    /// and appends the rows of all.
     InRun {
         is_batch: bool,
         ends: Option<Arc<Run>>,
     },
 }
 
-/// One that is left open.
+/// A decoded batch in the cache.
 pub(crate) struct OpenBatch {
     opened: Box<dyn OpenedEntry>,
     topic: TopicName,
@@ -82,26 +84,27 @@ impl Default for LeftOpen {
     }
 }
 
-/// Most of it is for what has come last: once all have had something, nobody asks for it again.
+/// Creates a cache that gives most of its capacity to recent items, because an item is not requested again
+/// once every subscription has read it.
 fn cache<K: Eq + Hash, V: Clone>() -> Cache<K, V, Size>
 where
     Size: Weighter<K, V>,
 {
     let mut options = OptionsBuilder::new();
     options.estimated_items_capacity(1024).weight_capacity(KEPT_BYTES).shards(1).hot_allocation(0.25);
-    let options = options.build().expect("both capacities are given");
+    let options = options.build().expect("both capacities are set");
     Cache::with_options(options, Size, DefaultHashBuilder::default(), DefaultLifecycle::default())
 }
 
 impl Core {
-    /// Whether what one subscription opens may serve another.
+    /// Returns whether an entry decoded for one subscription can be reused by another.
     pub(crate) fn shares(&self) -> bool {
         let n_subscriptions = Arc::strong_count(&self.sharers.0) - 1;
-        // Only a store never gives a position twice.
+        // Positions are valid cache keys only for persistent topics, where they are never reused.
         n_subscriptions >= 2 && self.passing.is_none()
     }
 
-    /// Opens one of its entries, or finds it open.
+    /// Decodes an entry of this topic, or returns it from the cache.
     pub(crate) fn open(&self, entry: &StoredEntry) -> Result<Opened, DecodeError> {
         let decoder = &self.engine.decoder;
         if !self.shares() {
@@ -125,7 +128,7 @@ impl Rows for OpenBatch {
     }
 }
 
-/// Each as [`OpenedEntry`] has it.
+/// These methods mirror those of [`DecodedMessages`].
 impl Opened {
     fn entry(&self) -> Option<&dyn OpenedEntry> {
         match self {
@@ -148,20 +151,20 @@ impl Opened {
     }
 
     pub(crate) fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {
-        self.entry().ok_or_else(|| DecodeError("it has only one message".to_owned()))?.keep(keep)
+        self.entry().ok_or_else(|| DecodeError("the entry holds only one message".to_owned()))?.keep(keep)
     }
 
     pub(crate) fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
-        self.entry().ok_or_else(|| DecodeError("it has only one message".to_owned()))?.mask(keep, padding)
+        self.entry().ok_or_else(|| DecodeError("the entry holds only one message".to_owned()))?.mask(keep, padding)
     }
 
-    /// Fails if filters that read these fields would miss its payload.
+    /// Fails if `fields` includes the payload and the payload could not be decoded.
     pub(crate) fn check_reads(&self, fields: &[Field]) -> Result<(), DecodeError> {
         let missing = self.entry().and_then(OpenedEntry::payload_error);
         missing.filter(|_| fields.contains(&Field::Payload)).cloned().map_or(Ok(()), Err)
     }
 
-    /// Whether its message is not in a view before later entries are.
+    /// Returns whether the message's row is appended by a later entry of its run.
     pub(crate) fn is_viewed_later(&self) -> bool {
         matches!(self, Self::InRun { ends: None, .. })
     }

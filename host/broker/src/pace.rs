@@ -1,7 +1,7 @@
-//! How many messages and bytes a second go in and out: counters are looked at now and then, off the path of messages.
+//! Rate meters for messages and bytes per second. Counters are sampled periodically, off the message path.
 //!
-//! Growth: forty bytes for each topic, subscription, producer and consumer, and a moment for each topic at each look: some
-//! tenths of a second for a million of them.
+//! Cost: 40 bytes per topic, subscription, producer and consumer. Sampling a million topics takes a few
+//! tenths of a second.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::topic::Topic;
 
-/// Between two looks. (Pulsar: `statsUpdateFrequencyInSecs`, 60.)
+/// Pulsar: `statsUpdateFrequencyInSecs`, 60 s.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// The pace of so many counters.
+/// Measures the rates of `N` counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace<const N: usize> {
     seen: [u64; N],
-    /// Between the last two looks.
+    /// Rates between the last two samples.
     per_second: [f64; N],
 }
 
@@ -28,7 +28,7 @@ impl<const N: usize> Default for Pace<N> {
 }
 
 impl<const N: usize> Pace<N> {
-    /// Looks at the counters, so long after the last look.
+    /// Samples the counters. `elapsed` is the time since the previous sample.
     #[expect(clippy::cast_precision_loss, reason = "a statistic; exact up to 2^52")]
     pub(crate) fn look(&mut self, now: [u64; N], after: Duration) {
         let grown = |nth: usize| now[nth].saturating_sub(self.seen[nth]) as f64 / after.as_secs_f64();
@@ -36,24 +36,24 @@ impl<const N: usize> Pace<N> {
         self.seen = now;
     }
 
-    /// How much each grows a second.
+    /// Returns each counter's increase per second.
     pub(crate) fn per_second(&self) -> [f64; N] {
         self.per_second
     }
 }
 
-/// What goes out to a consumer, or to all of a subscription, and what comes back.
+/// Counters of deliveries and acknowledgements, for one consumer or a whole subscription.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
-    /// Messages that were sent once more.
+    /// Redelivered messages.
     again: u64,
     pub(crate) acknowledged: u64,
     pace: Pace<4>,
 }
 
-/// How much of that there is a second.
+/// Per-second rates of the [`OutgoingCounters`].
 pub(crate) struct OutgoingRates {
     pub(crate) messages: f64,
     pub(crate) bytes: f64,
@@ -62,14 +62,14 @@ pub(crate) struct OutgoingRates {
 }
 
 impl Outgoing {
-    /// An entry goes out.
+    /// Counts one delivered entry.
     pub(crate) fn send(&mut self, messages: u32, bytes: usize, is_again: bool) {
         self.messages += u64::from(messages);
         self.bytes += bytes as u64;
         self.again += if is_again { u64::from(messages) } else { 0 };
     }
 
-    /// So long after the last look.
+    /// Samples the counters. `elapsed` is the time since the previous sample.
     pub(crate) fn look(&mut self, after: Duration) {
         self.pace.look([self.messages, self.bytes, self.again, self.acknowledged], after);
     }
@@ -80,7 +80,7 @@ impl Outgoing {
     }
 }
 
-/// Looks at the topics that `loaded` gives, until `stop`. Ends when what it asks is gone.
+/// Samples the rates of all loaded topics periodically, until `stop` is cancelled or the broker is dropped.
 pub(crate) async fn look_after<T: Send + Sync + 'static>(
     of: Weak<T>,
     loaded: fn(&T) -> Vec<Arc<Topic>>,
@@ -97,7 +97,7 @@ pub(crate) async fn look_after<T: Send + Sync + 'static>(
         looked = Instant::now();
         let look = move || loaded(&of).iter().for_each(|topic| topic.look_at_pace(after));
         if tokio::task::spawn_blocking(look).await.is_err() {
-            tracing::error!("looking at rates panicked; trying again later");
+            tracing::error!("rate sampling panicked; will retry");
         }
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_that_of_the_time_since_the_last_look() {
+    fn rate_covers_the_time_since_the_previous_sample() {
         let mut pace = Pace::default();
         pace.look([50, 5000], Duration::from_secs(10));
         assert_eq!(pace.per_second(), [5.0, 500.0]);

@@ -1,8 +1,8 @@
-//! Entries of non-persistent topics: they go to whoever is subscribed, and are stored nowhere.
+//! Entry log for non-persistent topics. Entries go to the current subscriptions and are never stored.
 //!
-//! Each subscription has an [`Inbox`], in which an entry waits to be read, judged and sent. What has been sent is
-//! done, acknowledged or not. What comes while no consumer wants more passes by, as does what there is no room
-//! for: both are counted as lost to that subscription.
+//! Each subscription has an [`Inbox`] in which entries wait to be read, evaluated and sent. An entry is
+//! complete once it is sent, whether or not it is acknowledged. Entries that arrive while no consumer has
+//! permits, or while the inbox is full, are dropped and counted for that subscription.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,24 +17,24 @@ use weir_store::{
 
 use crate::budget::cost;
 
-/// How many entries wait in one inbox.
+/// Maximum number of entries in one inbox.
 const MAX_WAITING_ENTRIES: usize = 10_000;
 
-/// How many bytes wait in one inbox, after the first entry.
+/// Size at which an inbox is full. The first entry is accepted regardless of its size.
 const MAX_WAITING_BYTES: usize = 8 * 1024 * 1024;
 
-/// How many bytes wait in all inboxes together.
+/// Maximum size of all inboxes together.
 const MAX_BYTES_OF_ALL: usize = 64 * 1024 * 1024;
 
-/// What waits in all inboxes, in bytes. Clones are one.
+/// The bytes held by all inboxes. Clones share the counter.
 #[derive(Clone, Default)]
 pub(crate) struct Room(Arc<AtomicUsize>);
 
-/// The log of a non-persistent topic: it hands entries on and keeps none.
+/// The entry log of a non-persistent topic. It forwards entries to the inboxes and stores nothing.
 pub(crate) struct Passing {
     room: Room,
     state: Mutex<State>,
-    /// Messages that were lost to subscriptions that are gone.
+    /// Messages dropped for subscriptions that no longer exist.
     lost_before: AtomicU64,
 }
 
@@ -44,11 +44,11 @@ struct State {
     inboxes: Vec<Weak<Inbox>>,
 }
 
-/// What waits for one subscription.
+/// The entries queued for one subscription.
 #[derive(Default)]
 pub(crate) struct Inbox {
     waiting: Mutex<Waiting>,
-    /// Messages that passed by.
+    /// Number of dropped messages.
     lost: AtomicU64,
 }
 
@@ -58,7 +58,7 @@ struct Waiting {
     bytes: usize,
 }
 
-/// An entry, once for all inboxes.
+/// An entry, shared by all inboxes.
 struct Letter {
     entry: StoredEntry,
     room: Room,
@@ -81,19 +81,19 @@ impl Passing {
         Self { room, state: Mutex::default(), lost_before: AtomicU64::new(0) }
     }
 
-    /// For a new subscription: what is published from now on.
+    /// Creates the inbox of a new subscription. It receives entries published from now on.
     pub(crate) fn inbox(&self) -> Arc<Inbox> {
         let inbox = Arc::new(Inbox::default());
         self.state.lock().inboxes.push(Arc::downgrade(&inbox));
         inbox
     }
 
-    /// Keeps what was lost to a subscription that ends.
+    /// Retains the drop count of a subscription that is being removed.
     pub(crate) fn remember(&self, inbox: &Inbox) {
         self.lost_before.fetch_add(inbox.lost(), Ordering::Relaxed);
     }
 
-    /// Messages that were lost to subscriptions that are gone.
+    /// Returns the number of messages dropped for subscriptions that no longer exist.
     pub(crate) fn lost_before(&self) -> u64 {
         self.lost_before.load(Ordering::Relaxed)
     }
@@ -111,12 +111,12 @@ impl Inbox {
         waiting.letters.push_back(Arc::clone(letter));
     }
 
-    /// The last entry that waits.
+    /// Returns the position of the last queued entry.
     pub(crate) fn last(&self) -> Option<Position> {
         self.waiting.lock().letters.back().map(|letter| letter.entry.position)
     }
 
-    /// As [`EntryLog::read`], of what waits; it goes on waiting.
+    /// Reads queued entries like [`EntryLog::read`], without removing them.
     pub(crate) fn read(&self, from: Position, max_entries: usize, max_bytes: usize) -> Vec<StoredEntry> {
         let waiting = self.waiting.lock();
         let first = waiting.letters.partition_point(|letter| letter.entry.position < from);
@@ -129,7 +129,7 @@ impl Inbox {
         letters.map(|letter| letter.entry.clone()).collect()
     }
 
-    /// Lets go of what is done.
+    /// Removes the entries up to and including `done`.
     pub(crate) fn forget_up_to(&self, done: Option<Position>) {
         let mut waiting = self.waiting.lock();
         while let Some(letter) = waiting.letters.pop_front_if(|letter| Some(letter.entry.position) <= done) {
@@ -137,7 +137,7 @@ impl Inbox {
         }
     }
 
-    /// Counts what nobody has read, behind one position and up to another, as lost.
+    /// Counts the unread messages after `after`, up to and including `up_to`, as dropped.
     pub(crate) fn pass_by(&self, after: Option<Position>, up_to: Option<Position>) {
         let waiting = self.waiting.lock();
         let passed = waiting.letters.iter().filter(|letter| {
@@ -149,12 +149,11 @@ impl Inbox {
         self.lose(messages);
     }
 
-    /// Counts messages as lost.
     pub(crate) fn lose(&self, messages: u64) {
         self.lost.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// How many messages were lost.
+    /// Returns the number of dropped messages.
     pub(crate) fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
@@ -167,13 +166,13 @@ impl EntryLog for Passing {
         state.next += 1;
         state.inboxes.retain(|inbox| inbox.strong_count() > 0);
         if !state.inboxes.is_empty() {
-            // A copy: what came is a piece of a connection's buffer, which would wait with it.
+            // Copy the bytes: they are a slice of a connection's buffer and would keep all of it alive.
             let entry = StoredEntry { position, messages, bytes: Bytes::copy_from_slice(&bytes) };
             self.room.0.fetch_add(cost(bytes.len()), Ordering::Relaxed);
             let letter = Arc::new(Letter { entry, room: self.room.clone() });
             state.inboxes.iter().filter_map(Weak::upgrade).for_each(|inbox| inbox.put(&letter));
         }
-        // Under the lock, so that positions are told in their order.
+        // Call this under the lock, so that positions are reported in order.
         done(Ok(position));
     }
 

@@ -1,7 +1,7 @@
-//! What is said at three levels: by the broker's options, by a namespace, by a topic. What a level leaves out is as the
-//! one above it says.
+//! Topic policies at three levels: broker, namespace and topic. A level inherits the fields that it does not
+//! set from the level above.
 //!
-//! A `Table` keeps what namespaces and topics say; each kind of policy has one of its own.
+//! Each kind of policy stores its namespace and topic levels in its own `PolicyTable`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::retention::RetentionPolicy;
 
-/// Whose policy.
+/// The namespace or topic to which a policy applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PolicyOf {
     /// All topics of a namespace.
@@ -28,7 +28,7 @@ pub enum PolicyOf {
 }
 
 impl PolicyOf {
-    /// Its record's key. No namespace is called as a topic is.
+    /// Returns the record key. Namespace names and topic names cannot collide.
     fn key(&self) -> String {
         match self {
             Self::Namespace(namespace) => namespace.to_string(),
@@ -37,19 +37,20 @@ impl PolicyOf {
     }
 }
 
-/// Policies of one kind: in memory, and kept. One that is as its default says nothing.
+/// The policies of one kind, cached in memory and persisted. A policy equal to its default is treated as
+/// unset.
 pub(crate) struct Table<P> {
     records: Records,
-    /// The name of the records' table.
+    /// Name of the table in the store.
     name: &'static str,
-    /// Held across the disk: one changes a policy at a time.
+    /// Serializes changes. Held across disk I/O.
     changing: Mutex<()>,
-    /// Held for moments, never across the disk.
+    /// Held briefly, never across disk I/O.
     said: RwLock<BTreeMap<String, P>>,
 }
 
 impl<P: Clone + Default + PartialEq + Serialize + DeserializeOwned> Table<P> {
-    /// Reads what was set. What belonged to something that does not exist any more is forgotten.
+    /// Loads the stored policies, and deletes those whose namespace or topic no longer exists.
     pub(crate) fn open(
         records: Records,
         name: &'static str,
@@ -66,12 +67,12 @@ impl<P: Clone + Default + PartialEq + Serialize + DeserializeOwned> Table<P> {
         Ok(Self { records, name, changing: Mutex::new(()), said: RwLock::new(said) })
     }
 
-    /// What somebody has said; nothing if nobody did.
+    /// Returns the policy, or the default if none is set.
     pub(crate) fn get(&self, of: &PolicyOf) -> P {
         self.said.read().get(&of.key()).cloned().unwrap_or_default()
     }
 
-    /// Changes it, durably, if `check` has nothing against it. Blocks on the disk.
+    /// Updates a policy durably if `check` succeeds. Blocks on disk I/O.
     pub(crate) fn change(
         &self,
         of: &PolicyOf,
@@ -93,47 +94,47 @@ impl<P: Clone + Default + PartialEq + Serialize + DeserializeOwned> Table<P> {
         Ok(())
     }
 
-    /// What it belonged to is gone. If that fails, the next start does it.
+    /// Deletes the policy of a deleted namespace or topic. If this fails, the next start deletes it.
     pub(crate) fn forget(&self, of: &PolicyOf) -> Result<(), BrokerError> {
         self.change(of, || Ok(()), |policy| *policy = P::default())
     }
 }
 
-/// What a namespace or a topic says.
+/// The policy of a namespace or topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct TopicPolicy {
-    /// What a new schema has to have in common with the topic's. Said by namespaces alone.
+    /// Compatibility strategy for new schemas. Only namespaces set it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_compatibility: Option<Compatibility>,
-    /// Whether what a producer sends again is stored once.
+    /// Whether message deduplication is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deduplication: Option<bool>,
-    /// After so many seconds a message is acknowledged for those who did not; 0: never.
+    /// Seconds after which an unacknowledged message expires. 0 disables expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_ttl_seconds: Option<u32>,
-    /// How long what is acknowledged is kept.
+    /// Retention of acknowledged messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionPolicy>,
 }
 
-/// What holds for a topic.
+/// The effective policy of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicRule {
-    /// What a new schema has to have in common with the topic's. Pulsar: `schemaCompatibilityStrategy`.
+    /// Compatibility strategy for new schemas. Pulsar: `schemaCompatibilityStrategy`.
     pub schema_compatibility: Compatibility,
-    /// Whether what a producer sends again is stored once. Pulsar: `brokerDeduplicationEnabled`.
+    /// Whether message deduplication is enabled. Pulsar: `brokerDeduplicationEnabled`.
     pub deduplication: bool,
-    /// After this time a message is acknowledged for those who did not; `None`: never. Looked at as often as retention.
-    /// Pulsar: `ttlDurationDefaultInSeconds`.
+    /// Time after which an unacknowledged message expires, checked at the retention check interval. `None`
+    /// disables expiry. Pulsar: `ttlDurationDefaultInSeconds`.
     pub message_ttl: Option<Duration>,
-    /// How long what is acknowledged is kept, if a namespace or the topic says so; else it is as
-    /// [`BrokerOptions::retention`](crate::BrokerOptions::retention).
+    /// Retention of acknowledged messages, if set by the namespace or the topic. Otherwise
+    /// [`BrokerOptions::retention`](crate::BrokerOptions::retention) applies.
     pub retention: Option<RetentionPolicy>,
 }
 
 impl TopicRule {
-    /// With what the level below says.
+    /// Applies the overrides of a more specific policy.
     fn but(self, policy: &TopicPolicy) -> Self {
         Self {
             schema_compatibility: policy.schema_compatibility.unwrap_or(self.schema_compatibility),
@@ -147,7 +148,7 @@ impl TopicRule {
     }
 }
 
-/// The policies of topics.
+/// The topic policies of all levels.
 pub(crate) struct TopicPolicies {
     table: Table<TopicPolicy>,
     broker: TopicRule,
@@ -166,7 +167,7 @@ impl TopicPolicies {
         self.table.forget(of)
     }
 
-    /// What holds for a topic, or a partition of it.
+    /// Returns the effective policy of a topic or partition.
     pub(crate) fn rule(&self, topic: &TopicName) -> TopicRule {
         let namespace = self.table.get(&PolicyOf::Namespace(topic.namespace()));
         self.broker.but(&namespace).but(&self.table.get(&PolicyOf::Topic(topic.clone())))
@@ -174,24 +175,24 @@ impl TopicPolicies {
 }
 
 impl Broker {
-    /// What a namespace or a topic says; nothing if nobody has said anything.
+    /// Returns the policy of a namespace or topic, which is empty if none is set.
     ///
     /// # Errors
-    /// When it does not exist.
+    /// Fails if the namespace or topic does not exist.
     pub fn topic_policy(&self, of: &PolicyOf) -> Result<TopicPolicy, BrokerError> {
         self.check_exists(of)?;
         Ok(self.engine().policies.table.get(of))
     }
 
-    /// What holds for a topic, all levels together.
+    /// Returns a topic's effective policy, merged from all levels.
     pub fn topic_rule(&self, topic: &TopicName) -> TopicRule {
         self.engine().policies.rule(topic)
     }
 
-    /// Changes what a namespace or a topic says, durably; it is in force when this returns.
+    /// Updates the policy of a namespace or topic. The change is active and durable when this returns.
     ///
     /// # Errors
-    /// When it does not exist.
+    /// Fails if the namespace or topic does not exist.
     pub async fn change_topic_policy(
         self: &Arc<Self>,
         of: PolicyOf,
@@ -201,10 +202,10 @@ impl Broker {
         let work = move || {
             let policies = &broker.engine().policies;
             policies.table.change(&of, || broker.check_exists(&of), change)?;
-            // Where that fails, looking after the topic does it.
+            // If this fails, the topic's next maintenance applies the policy.
             broker.loaded().iter().try_for_each(|topic| topic.follow_policies())
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a change"))?
+        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a policy change"))?
     }
 
     pub(crate) fn check_exists(&self, of: &PolicyOf) -> Result<(), BrokerError> {

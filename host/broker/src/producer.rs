@@ -1,4 +1,4 @@
-//! A producer: a name on a topic, and what goes in by it.
+//! Producers: the publish path from a connected producer to its topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,23 +18,23 @@ use crate::stats::{ClientOrigin, PublisherStats, average_size};
 use crate::subscription::moment;
 use crate::topic::{AccessMode, Topic};
 
-/// Where an entry went.
+/// The result of publishing an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// Its position; `None`: it was there already (deduplication), and is not stored again.
+    /// The entry's position, or `None` if deduplication dropped it as a duplicate.
     pub position: Option<Position>,
 }
 
-/// A connected producer. Dropping it gives its name free.
+/// A connected producer. Dropping it releases its name.
 pub struct Producer {
     topic: Arc<Topic>,
     badge: Arc<Badge>,
     series: Series,
-    /// The topic's, if it is alone there.
+    /// The topic epoch, if this is an exclusive producer.
     epoch: Option<u64>,
 }
 
-/// What a topic knows of a producer.
+/// The state of a producer that it shares with its topic.
 pub(crate) struct Badge {
     pub(crate) id: u64,
     pub(crate) name: String,
@@ -44,19 +44,19 @@ pub(crate) struct Badge {
     since: SystemTime,
     messages: AtomicU64,
     bytes: AtomicU64,
-    /// Held for moments.
+    /// Held briefly.
     pace: Mutex<Pace<2>>,
-    /// Held while an entry is queued: none comes behind what follows its end.
+    /// Held while an entry is queued, so that no entry is queued after the producer has been closed.
     gate: Mutex<Gate>,
-    /// The broker has closed it.
+    /// Cancelled when the broker closes the producer.
     closed: CancellationToken,
 }
 
-/// What is looked at before each entry.
+/// The state that is checked before each append.
 struct Gate {
-    /// Whether it may send.
+    /// Whether the producer may publish.
     is_open: bool,
-    /// The highest sequence id that was queued, where that is remembered.
+    /// The highest queued sequence id, if deduplication is enabled.
     last: Option<u64>,
 }
 
@@ -83,13 +83,13 @@ impl Badge {
         }
     }
 
-    /// Takes nothing more of it, and has its client told.
+    /// Rejects further entries and signals that the client must be notified.
     pub(crate) fn close(&self) {
         self.gate.lock().is_open = false;
         self.closed.cancel();
     }
 
-    /// So long after the last look.
+    /// Samples the publish rates. `elapsed` is the time since the previous sample.
     pub(crate) fn look_at_pace(&self, after: Duration) {
         let (messages, bytes) = (self.messages.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
         self.pace.lock().look([messages, bytes], after);
@@ -120,44 +120,46 @@ impl Producer {
         Self { topic, badge, series: Series::default(), epoch: None }
     }
 
-    /// It is alone on its topic, from this epoch on.
+    /// Persists the epoch at which this producer gains exclusive access.
     pub(crate) async fn begin_epoch(&mut self, epoch: u64) -> Result<(), BrokerError> {
         self.topic.write_epoch(epoch).await?;
         self.epoch = Some(epoch);
         Ok(())
     }
 
-    /// Learns what was stored of it before, once nothing of that is under way.
+    /// Loads the last stored sequence id for this producer name, after its in-flight appends have finished.
     pub(crate) async fn resume(&self) {
         let last = self.topic.core().sequences.last_of(&self.badge.name).await;
         self.badge.gate.lock().last = last;
     }
 
-    /// The highest sequence id that is stored, or queued, of a producer of its name; `None` if none is remembered.
+    /// Returns the highest sequence id stored or queued under this producer name, or `None` if none is
+    /// tracked.
     pub fn last_sequence_id(&self) -> Option<u64> {
         self.badge.gate.lock().last
     }
 
-    /// The topic's epoch, if it is alone there: to be brought along when it comes back.
+    /// Returns the topic epoch of an exclusive producer. The client presents it when it reconnects.
     pub fn epoch(&self) -> Option<u64> {
         self.epoch
     }
 
-    /// Its name: the one it came with, or one made for it.
+    /// Returns the producer name, as given by the client or generated.
     pub fn name(&self) -> &str {
         &self.badge.name
     }
 
-    /// Appends an entry of `messages` messages, byte for byte. It is queued when this is called, and the
-    /// future resolves once it is durable: calls made one after another are stored, and resolve, in that
-    /// order. Dropping the future takes nothing back.
+    /// Appends an entry of `messages` messages, unmodified. The entry is queued by this call, and the future
+    /// resolves once it is durable. Successive calls are stored, and resolve, in order. Dropping the future
+    /// does not cancel the append.
     ///
-    /// The caller bounds how many it has under way; the store refuses what is too much
-    /// ([`StoreError::Busy`]), unless it was waited for: see [`publish_in`](Self::publish_in).
+    /// The caller must bound its in-flight appends. The store rejects the excess with [`StoreError::Busy`],
+    /// unless capacity was reserved: see [`publish_reserved`](Self::publish_reserved).
     ///
     /// # Errors
-    /// When it is too large, has no message, the producer has been closed, or the store cannot write. After
-    /// the store could not, nothing more of this producer is stored: its client sends again by a new one.
+    /// Fails if the entry is too large or empty, the producer is closed, or the store cannot write. After a
+    /// write failure, nothing more from this producer is stored, and its client must resend through a new
+    /// producer.
     pub fn publish(
         &self,
         entry: Bytes,
@@ -166,7 +168,8 @@ impl Producer {
         self.publish_in(None, entry, messages)
     }
 
-    /// Waits until the store has room for an entry of so many bytes. `None`: the topic stores nothing.
+    /// Waits for write capacity for an entry of `bytes` bytes and reserves it. Returns `None` for a
+    /// non-persistent topic.
     pub async fn room(&self, bytes: usize) -> Option<Taken> {
         match self.topic.is_persistent() {
             true => Some(self.topic.core().engine.room.take(1, bytes).await),
@@ -174,10 +177,10 @@ impl Producer {
         }
     }
 
-    /// As [`publish`](Self::publish), with the [room](Self::room) that was taken for it.
+    /// Like [`publish`](Self::publish), with capacity reserved by [`reserve`](Self::reserve).
     ///
     /// # Errors
-    /// As there.
+    /// See [`publish`](Self::publish).
     pub fn publish_in(
         &self,
         room: Option<Taken>,
@@ -189,7 +192,7 @@ impl Producer {
         let (badge, series) = (Arc::clone(&self.badge), self.series.clone());
         async move {
             let Some(told) = queued? else {
-                // What it repeats may be what could not be written.
+                // The original of this duplicate may be the entry whose write failed.
                 return match series.has_ended() {
                     true => Err(StoreError::AfterFailure.into()),
                     false => Ok(Published { position: None }),
@@ -202,7 +205,7 @@ impl Producer {
         }
     }
 
-    /// `None`: it is there already.
+    /// Queues an entry. Returns `None` if it is a duplicate.
     fn append(
         &self,
         entry: Bytes,
@@ -215,14 +218,14 @@ impl Producer {
             return Err(BrokerError::TooLarge { size: entry.len(), max });
         }
         if messages == 0 {
-            return Err(BrokerError::Invalid("an entry holds at least one message".to_owned()));
+            return Err(BrokerError::Invalid("an entry must hold at least one message".to_owned()));
         }
         let mut gate = self.badge.gate.lock();
         if !gate.is_open {
             return Err(BrokerError::Closing(format!("producer {} has been closed", self.badge.name)));
         }
         if !core.sequences.is_on() {
-            // When it is turned on again, it begins anew.
+            // Tracking starts from scratch when deduplication is enabled again.
             gate.last = None;
             return Ok(Some(core.append(&self.series, entry, messages, None, room)));
         }
@@ -239,13 +242,13 @@ impl Producer {
         Ok(Some(core.append(&self.series, entry, messages, Some(sent), room)))
     }
 
-    /// Whether the store could not write what it sent: it can send nothing more.
+    /// Returns whether a write of this producer has failed, after which it cannot publish any more.
     pub fn has_failed(&self) -> bool {
         self.series.has_ended()
     }
 
-    /// Resolves when the broker has closed the producer (topic deleted by force, drain): its client has
-    /// to be told. Cancel-safe.
+    /// Resolves when the broker closes the producer, on a forced topic deletion or a drain. The caller must
+    /// then notify the client. Cancel-safe.
     pub async fn closed(&self) {
         self.badge.closed.cancelled().await;
     }

@@ -1,11 +1,13 @@
-//! The quarantine of a subscription, as people see it: messages that were withheld and tried in vain too often
+//! Quarantine API. A subscription quarantines a withheld message after too many failed attempts
 //! ([`BrokerOptions::quarantine_after`](crate::BrokerOptions::quarantine_after)).
 //!
-//! Such a message is durably set aside: the backlog goes on without it, and mark-delete goes past it. It stays
-//! until somebody releases or drops it, or its subscription or topic is deleted; a restart changes nothing. A
-//! seek reopens what lies behind its new place, so that a message set aside there is one no more; one before it
-//! stays. Released, a message is judged again by what is in force, however often it was tried before: mark-delete
-//! goes back to it. The entry of a message lies where it lay, and its ledger stays as long as the message is here.
+//! Quarantine is durable and survives restarts. The message leaves the backlog, and the mark-delete position
+//! moves past it. It stays quarantined until an operator releases or drops it, or its subscription or topic
+//! is deleted. A seek ends the quarantine of messages from the new position onwards, but not of earlier ones.
+//!
+//! A released message is evaluated again by the active filters, regardless of earlier attempts, and the
+//! mark-delete position moves back before it. The entry of a quarantined message stays in its ledger, which
+//! is retained during the quarantine.
 
 use std::sync::Arc;
 
@@ -16,15 +18,15 @@ use crate::error::BrokerError;
 use crate::subscription::{Quarantined, Subscription, WhichQuarantined, rows_written};
 use crate::topic::Topic;
 
-/// Messages that are given at a time.
+/// Maximum number of quarantined messages returned per call.
 pub const MAX_QUARANTINE_PAGE: usize = 1000;
 
 impl Topic {
-    /// Messages that are set aside for a subscription, in order: those behind `after`, at most `limit` and
-    /// [`MAX_QUARANTINE_PAGE`]. Where more than so many are, fewer are given only at the end.
+    /// Returns a subscription's quarantined messages after `after`, in order, up to `limit` and
+    /// [`MAX_QUARANTINE_PAGE`]. Only the last page is shorter.
     ///
     /// # Errors
-    /// When there is no such subscription, or the store cannot be read.
+    /// Fails if the subscription does not exist or the store cannot be read.
     pub async fn quarantined(
         &self,
         subscription: &str,
@@ -33,15 +35,15 @@ impl Topic {
     ) -> Result<Vec<Quarantined>, BrokerError> {
         let subscription = self.subscription(subscription)?;
         let limit = limit.min(MAX_QUARANTINE_PAGE);
-        self.core().blocking("reading a quarantine", move |_| subscription.quarantined(after, limit)).await
+        self.core().blocking("reading the quarantine", move |_| subscription.quarantined(after, limit)).await
     }
 
-    /// Messages of one entry that are set aside, one of them or all, and the entry; `None` if it is not there
-    /// any more.
+    /// Returns the quarantined messages of one entry, or only the one at `index`, and the entry's bytes if it
+    /// is still stored.
     ///
     /// # Errors
-    /// When there is no such subscription, or no such message ([`BrokerError::NotQuarantined`]), or the store
-    /// cannot be read.
+    /// Fails if the subscription does not exist, no such message is quarantined
+    /// ([`BrokerError::NotQuarantined`]), or the store cannot be read.
     pub async fn quarantined_of(
         &self,
         subscription: &str,
@@ -50,22 +52,23 @@ impl Topic {
     ) -> Result<(Vec<Quarantined>, Option<Bytes>), BrokerError> {
         let subscription = self.subscription(subscription)?;
         let read = move |_: &Arc<_>| subscription.quarantined_of(position, index);
-        self.core().blocking("reading a quarantine", read).await
+        self.core().blocking("reading the quarantine", read).await
     }
 
-    /// Lets messages back in, durably: they are judged again. Gives back how many they are.
+    /// Durably releases messages from quarantine for another evaluation, and returns their number.
     ///
     /// # Errors
-    /// When there is no such subscription, or one of the messages is not set aside: nothing has changed then.
-    /// When the store cannot be written; if it could until this write, it is done as soon as it can again.
+    /// Fails without any change if the subscription does not exist or a message is not quarantined. Also
+    /// fails if the store cannot be written. If this write is the first to fail, the release is persisted
+    /// once the store recovers.
     pub async fn release(&self, subscription: &str, which: WhichQuarantined) -> Result<u64, BrokerError> {
         self.change_quarantine(subscription, move |subscription| subscription.release(&which)).await
     }
 
-    /// Acknowledges messages that are set aside, durably and for good. Gives back how many they are.
+    /// Permanently acknowledges quarantined messages, and returns their number.
     ///
     /// # Errors
-    /// As [`release`](Self::release).
+    /// See [`release`](Self::release).
     pub async fn drop_quarantined(
         &self,
         subscription: &str,
@@ -81,7 +84,7 @@ impl Topic {
     ) -> Result<u64, BrokerError> {
         let subscription = self.subscription(subscription)?;
         let changing = Arc::clone(&subscription);
-        let change = self.core().blocking("changing a quarantine", move |_| change(&changing)).await;
+        let change = self.core().blocking("updating the quarantine", move |_| change(&changing)).await;
         let (changed, version) = change?;
         rows_written(subscription, version).await?;
         Ok(changed)

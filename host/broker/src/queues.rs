@@ -1,15 +1,15 @@
-//! Topics of numbered queues, read by offset: RocketMQ's topics. They are a name space of their own, beside
-//! tenants and namespaces, on the same store.
+//! RocketMQ topics: numbered queues that are read by offset. They use the same store as Pulsar topics, but
+//! their names are independent of tenants and namespaces.
 //!
-//! | module | does |
+//! | Module | Purpose |
 //! | --- | --- |
-//! | `queue` | one queue: appending, reading by offset, waiting for more |
-//! | `ledgers` | which offset lies where in the store |
-//! | `offsets` | how far each group has come, written down |
-//! | `groups` | lists and deletes groups, and stores their subscriptions |
-//! | `expiry` | deleting what is too old |
+//! | `queue` | One queue: append, read by offset, wait for new entries |
+//! | `ledgers` | Mapping between offsets and store positions |
+//! | `offsets` | Persisted consumer group offsets |
+//! | `groups` | Listing and deleting groups, and storing their subscriptions |
+//! | `expiry` | Retention |
 //!
-//! What lies in a queue is bytes.
+//! Queue entries are opaque bytes.
 
 mod expiry;
 mod groups;
@@ -36,29 +36,28 @@ use crate::retention::{Retention, now};
 use offsets::Offsets;
 pub use queue::{Queue, QueueEntry};
 
-/// The longest name of a topic or group, in bytes. RocketMQ: a message has a byte for the length of its topic,
-/// and its sign is not used.
+/// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.
 pub const MAX_QUEUE_TOPIC_NAME: usize = 127;
 
-/// The longest name of a group, in bytes. RocketMQ: `Validators.CHARACTER_MAX_LENGTH`.
+/// Maximum length of a group name in bytes. RocketMQ: `Validators.CHARACTER_MAX_LENGTH`.
 pub const MAX_GROUP_NAME: usize = 255;
 
-/// Topics whose entries have a number from here on cannot be told apart in a [`Queue::locator`].
+/// Exclusive upper bound of the store ids that fit in a [`Queue::locator`].
 const MAX_TOPIC_NUMBER: u64 = 1 << 23;
 
 const TOPICS: &str = "queue-topics";
 
-/// The table of topics that were deleted, by their names.
+/// Table of tombstones of deleted topics, by name.
 const ENDED: &str = "ended-queue-topics";
 
-/// What may be chosen.
+/// Configuration of RocketMQ topics.
 #[derive(Clone, Debug)]
 pub struct QueueOptions {
-    /// The most queues of one topic.
+    /// Maximum number of queues per topic.
     pub max_queues: u32,
-    /// The most topics. Each queue costs some hundred bytes.
+    /// Maximum number of topics. Each queue costs a few hundred bytes.
     pub max_topics: usize,
-    /// How long messages are kept, whoever has read them.
+    /// Message retention, which applies regardless of consumption.
     pub retention: Retention,
 }
 
@@ -69,28 +68,28 @@ impl Default for QueueOptions {
     }
 }
 
-/// All topics of queues, and the groups' offsets.
+/// All RocketMQ topics and the offsets of their consumer groups.
 pub struct Queues {
     records: Records,
     log: Arc<dyn EntryLog>,
     room: Arc<Room>,
     options: QueueOptions,
-    /// Held on blocking threads, across the disk: one topic is made at a time.
+    /// Serializes topic creation and deletion. Held across disk I/O, on blocking threads.
     changing: Mutex<()>,
-    /// Held for moments.
+    /// Held briefly.
     topics: RwLock<Topics>,
     offsets: Arc<Offsets>,
-    /// By topic: the group that needs what it has not reached, however old that is.
+    /// For each topic, the group whose unconsumed messages are retained regardless of age.
     needed_by: Mutex<BTreeMap<String, String>>,
     stop: CancellationToken,
-    /// What looks after ledgers, and removes those of deleted topics.
+    /// Background tasks for retention and for removing the data of deleted topics.
     tasks: TaskTracker,
 }
 
 #[derive(Default)]
 struct Topics {
     by_name: BTreeMap<String, Arc<QueueTopic>>,
-    /// The topic of a queue, and which of its queues that is.
+    /// Maps a queue's store id to its topic and queue number.
     by_queue: HashMap<TopicId, (Arc<QueueTopic>, usize)>,
 }
 
@@ -117,34 +116,34 @@ pub struct QueueTopic {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct TopicRecord {
-    /// Where the entries of each queue lie.
+    /// Store id of each queue.
     ids: Vec<TopicId>,
     /// The offset of each queue's first entry.
     #[serde(default)]
     first: Vec<u64>,
 }
 
-/// What is remembered of a topic that was deleted: whoever consumed it keeps his offsets, and the next topic of that name
-/// goes on behind them. Some tens of bytes for each name, until a start finds it to be older than [`REMEMBERED`].
+/// The record of a deleted topic. Its consumers retain their offsets, so a new topic of the same name
+/// continues after them. It costs a few tens of bytes, and is deleted at the first start after
+/// [`TOMBSTONE_TTL`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Ended {
-    /// For each queue that there was an offset behind all that it had.
+    /// For each queue, an offset greater than any that it has used.
     ends: Vec<u64>,
-    /// When, in milliseconds since 1970.
+    /// Deletion time in milliseconds since the Unix epoch.
     at: u64,
 }
 
-/// So many messages may come into a queue while its topic is deleted.
+/// Offsets skipped for messages that may still reach a queue while its topic is being deleted.
 const LAST_ONES: u64 = 1 << 20;
 
-/// How long what has ended is remembered.
 const REMEMBERED: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Queues {
-    /// Reads what exists. Blocks on the disk; needs a tokio runtime around it.
+    /// Loads the topics and offsets. Blocks on disk I/O and requires a tokio runtime.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub fn open(store: &Store, options: QueueOptions) -> Result<Arc<Self>, BrokerError> {
         let (records, log) = (store.records(), store.entries());
         let mut topics = Topics::default();
@@ -175,38 +174,38 @@ impl Queues {
         Ok(queues)
     }
 
-    /// Room for what is sent and not stored yet, of all who send: see [`Queue::append_in`].
+    /// Returns the store's write budget, which all producers share. See [`Queue::append_reserved`].
     pub fn room(&self) -> &Room {
         &self.room
     }
 
-    /// The topic of this name.
+    /// Returns the topic with this name.
     pub fn topic(&self, name: &str) -> Option<Arc<QueueTopic>> {
         self.topics.read().by_name.get(name).cloned()
     }
 
-    /// The names of all topics, sorted.
+    /// Returns the names of all topics, sorted.
     pub fn names(&self) -> Vec<String> {
         self.topics.read().by_name.keys().cloned().collect()
     }
 
-    /// The topic, the queue's number there, and the offset of a [`Queue::locator`].
+    /// Resolves a [`Queue::locator`] to its topic, queue number and offset.
     pub fn locate(&self, locator: i64) -> Option<(Arc<QueueTopic>, usize, u64)> {
         let (id, offset) = Queue::located(locator);
         let (topic, number) = self.topics.read().by_queue.get(&id).cloned()?;
         Some((topic, number, offset))
     }
 
-    /// What this group has not reached in a topic is kept, however old it is, and nothing else.
+    /// Makes a topic retain exactly the messages that `group` has not consumed, regardless of their age.
     pub fn keep_for(&self, topic: &str, group: &str) {
         self.needed_by.lock().insert(topic.to_owned(), group.to_owned());
     }
 
-    /// Deletes a topic with its entries and the groups' offsets. It is gone for good when this returns; the room of
-    /// its entries is given back in the background.
+    /// Deletes a topic with its entries and group offsets. The deletion is permanent when this returns; disk
+    /// space is reclaimed in the background.
     ///
     /// # Errors
-    /// When there is none of this name.
+    /// Fails if the topic does not exist.
     pub async fn delete(self: &Arc<Self>, name: &str) -> Result<(), BrokerError> {
         let (own, name) = (Arc::clone(self), name.to_owned());
         let deleted = tokio::task::spawn_blocking(move || {
@@ -228,16 +227,16 @@ impl Queues {
         Ok(())
     }
 
-    /// The topic of this name; made with so many queues if it is not there, and given more if it has fewer.
+    /// Returns the topic, after creating it or adding queues so that it has at least `queues` queues.
     ///
     /// # Errors
-    /// When its name is none, it would have too many queues, or there are too many topics.
+    /// Fails if the name or the queue count is invalid, or the topic limit is reached.
     pub async fn create(self: &Arc<Self>, name: &str, queues: u32) -> Result<Arc<QueueTopic>, BrokerError> {
         check_topic_name(name)?;
         if queues == 0 || queues > self.options.max_queues {
             let most = self.options.max_queues;
             return Err(BrokerError::Invalid(format!(
-                "a topic has 1 to {most} queues, {queues} were asked for"
+                "the queue count must be between 1 and {most}, but is {queues}"
             )));
         }
         if let Some(topic) = self.topic(name).filter(|topic| topic.len() >= queues as usize) {
@@ -245,7 +244,7 @@ impl Queues {
         }
         let (own, name) = (Arc::clone(self), name.to_owned());
         let made = tokio::task::spawn_blocking(move || own.make(&name, queues)).await;
-        made.map_err(|_panicked| BrokerError::lost("making a topic"))?
+        made.map_err(|_panicked| BrokerError::lost("creating a topic"))?
     }
 
     fn make(&self, name: &str, queues: u32) -> Result<Arc<QueueTopic>, BrokerError> {
@@ -259,7 +258,7 @@ impl Queues {
         }
         if all.is_empty() && self.topics.read().by_name.len() >= self.options.max_topics {
             return Err(BrokerError::TooMany(format!(
-                "there are {} topics already",
+                "cannot create the topic: the limit of {} topics is reached",
                 self.options.max_topics
             )));
         }
@@ -268,7 +267,8 @@ impl Queues {
             let id = self.records.new_topic_id()?;
             if id.0 >= MAX_TOPIC_NUMBER {
                 let reason =
-                    format!("the store has had {MAX_TOPIC_NUMBER} topics and queues; it takes no more");
+                    format!("cannot create the queue: the store has used all {MAX_TOPIC_NUMBER} ids for \
+                         topics and queues");
                 return Err(BrokerError::TooMany(reason));
             }
             let first = ends.get(all.len()).copied().unwrap_or(0);
@@ -281,27 +281,27 @@ impl Queues {
         Ok(topic)
     }
 
-    /// The offset that a group has reached in a queue: the next one that it wants.
+    /// Returns a group's committed offset in a queue, which is the next offset to consume.
     pub fn offset(&self, group: &str, queue: &Queue) -> Option<u64> {
         self.offsets.get(group, queue.id())
     }
 
-    /// The groups that have reached something in a queue, each with its offset there, in no order.
+    /// Returns all groups with a committed offset in a queue, with their offsets, in no particular order.
     pub fn offsets(&self, queue: &Queue) -> Vec<(Arc<str>, u64)> {
         self.offsets.of_queue(queue.id())
     }
 
-    /// A group has reached this offset; a smaller one than before is taken, too. Written down within a moment:
-    /// what is lost with the process is consumed again.
+    /// Commits a group's offset, even if it is lower than the previous one. It is persisted about 100 ms
+    /// later; after a crash in between, messages are consumed again.
     ///
     /// # Errors
-    /// When the group's name is none, or too many are remembered.
+    /// Fails if the group name is invalid or the limit on stored offsets is reached.
     pub fn commit(&self, group: &str, queue: &Queue, offset: u64) -> Result<(), BrokerError> {
         check_group_name(group)?;
         self.offsets.set(group, queue.id(), offset)
     }
 
-    /// Ends what goes on in the background, and writes down what is not yet.
+    /// Stops the background tasks and persists pending offsets.
     pub async fn drain(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -318,39 +318,39 @@ impl QueueTopic {
         Ok(Self { name: name.to_owned(), queues })
     }
 
-    /// Its name.
+    /// Returns the topic name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// How many queues it has.
+    /// Returns the number of queues.
     pub fn len(&self) -> usize {
         self.queues.len()
     }
 
-    /// Whether it has no queue: never.
+    /// Returns false: a topic has at least one queue.
     pub fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
 
-    /// The queue of this number.
+    /// Returns the queue with this number.
     pub fn queue(&self, number: usize) -> Option<&Arc<Queue>> {
         self.queues.get(number)
     }
 }
 
-/// Whether a topic may have this name.
+/// Validates a topic name.
 ///
 /// # Errors
-/// [`BrokerError::Invalid`], with what is wrong.
+/// Returns [`BrokerError::Invalid`] with the reason.
 pub fn check_topic_name(name: &str) -> Result<(), BrokerError> {
     check_name("topic", name, MAX_QUEUE_TOPIC_NAME)
 }
 
-/// Whether a group may have this name.
+/// Validates a group name.
 ///
 /// # Errors
-/// [`BrokerError::Invalid`], with what is wrong.
+/// Returns [`BrokerError::Invalid`] with the reason.
 pub fn check_group_name(name: &str) -> Result<(), BrokerError> {
     check_name("group", name, MAX_GROUP_NAME)
 }
@@ -360,14 +360,15 @@ fn check_name(what: &str, name: &str, most: usize) -> Result<(), BrokerError> {
     if name.is_empty() || name.len() > most {
         let length = name.len();
         return Err(BrokerError::Invalid(format!(
-            "a {what}'s name has 1 to {most} bytes, this one has {length}"
+            "a {what} name must be 1 to {most} bytes long, but is {length}"
         )));
     }
     let may_be = |c: char| c.is_ascii_alphanumeric() || matches!(c, '%' | '|' | '_' | '-');
     match name.chars().find(|c| !may_be(*c)) {
         None => Ok(()),
         Some(found) => Err(BrokerError::Invalid(format!(
-            "a {what}'s name has letters, digits, and the characters % | _ -; {name:?} has {found:?}"
+            "a {what} name may contain only letters, digits and the characters % | _ -, but {name:?} \
+                 contains {found:?}"
         ))),
     }
 }

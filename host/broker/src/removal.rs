@@ -1,8 +1,8 @@
-//! Removing what deleted topics had: in the background, one topic after another, and after a restart where it
-//! was left. Nobody waits for it, and no lock is held meanwhile.
+//! Background removal of the data of deleted topics, one topic at a time. It resumes after a restart. No
+//! caller waits for it, and it holds no locks.
 //!
-//! A deletion is durable before it comes here; what is removed here is seen by nobody. A topic of the same
-//! name that was made since has other numbers, and is not touched.
+//! A deletion is durable before removal starts, so clients cannot see the data. A new topic with the same
+//! name has different ids and is not affected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,17 +19,18 @@ use crate::subscription::forget_properties;
 use crate::topic::forget_producers;
 use crate::trouble::Troubled;
 
-/// After a failure of the store.
+/// Delay before a retry after a store failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The sending end of the one task that removes. A deletion that waits costs some hundred bytes.
+/// Handle of the removal task. Each queued deletion costs a few hundred bytes.
 pub(crate) struct Removal {
     queue: mpsc::UnboundedSender<Doomed>,
     left: Arc<AtomicUsize>,
 }
 
 impl Removal {
-    /// Starts the task, with what was left over. It ends, between two steps, when `stop` says so.
+    /// Starts the task with the deletions left over from the previous run. The task ends between steps once
+    /// `stop` is cancelled.
     pub(crate) fn start(
         records: Records,
         log: Arc<dyn EntryLog>,
@@ -45,14 +46,14 @@ impl Removal {
         removal
     }
 
-    /// Removes a deleted topic, in its turn.
+    /// Queues a deleted topic for removal.
     pub(crate) fn add(&self, doomed: Doomed) {
         self.left.fetch_add(1, Ordering::Relaxed);
-        // If the task has ended the broker is draining, and the next start finds it.
+        // If the task has ended, the broker is draining, and the next start resumes the removal.
         let _ended = self.queue.send(doomed);
     }
 
-    /// Deletions that are not at their end.
+    /// Returns the number of unfinished removals.
     pub(crate) fn left(&self) -> usize {
         self.left.load(Ordering::Relaxed)
     }
@@ -79,7 +80,8 @@ impl Work {
                 if let Some(stands) = trouble.failed(Instant::now()) {
                     tracing::warn!(
                         topic = doomed.name, %error, failures = stands.failures,
-                        "a deleted topic was not removed; trying again, and telling once a minute"
+                        "failed to remove the data of a deleted topic; retrying (logged once a \
+                             minute)"
                     );
                 }
                 tokio::select! {
@@ -88,7 +90,7 @@ impl Work {
                 }
             }
             if let Some(stood) = trouble.worked() {
-                tracing::info!(failures = stood.failures, "deleted topics are removed again");
+                tracing::info!(failures = stood.failures, "data removal of deleted topics has recovered");
             }
             self.left.fetch_sub(1, Ordering::Relaxed);
         }
@@ -107,10 +109,10 @@ impl Work {
                 }
             }
             forget_doomed(&records, &doomed)?;
-            tracing::debug!(topic = doomed.name, "a deleted topic is removed");
+            tracing::debug!(topic = doomed.name, "removed the data of a deleted topic");
             Ok(())
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a removal"))?
+        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("removing a deleted topic"))?
     }
 }
 
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn deleting_removes_nothing_itself_and_is_finished_after_a_restart() {
+    async fn removal_is_deferred_and_resumes_after_restart() {
         let folder = tempfile::tempdir().unwrap();
         let name = TopicName::new("public/default/t").unwrap();
         let old = {
@@ -164,14 +166,14 @@ mod tests {
             append(&store, old);
             let doomed = catalogue.delete_topic(&name).unwrap().unwrap();
             assert_eq!((doomed.ids.as_slice(), count(&store, old)), (&[old][..], ENTRIES as u64));
-            // The end of the process: the task never began.
+            // Simulate a process exit before the task has started.
             old
         };
 
         let (store, catalogue, doomed) = open(&folder);
         assert_eq!(doomed.len(), 1);
         assert!(catalogue.info(&name).is_none());
-        // One of the same name is a new one; and deleting that, too, takes nothing of the first away.
+        // A topic with the same name is independent: deleting it does not replace the first pending deletion.
         catalogue.create_topic(&name, None, BTreeMap::new()).unwrap();
         let second = catalogue.id(&name).unwrap();
         append(&store, second);
@@ -184,7 +186,7 @@ mod tests {
         removal.add(more);
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         while removal.left() > 0 {
-            assert!(tokio::time::Instant::now() < deadline, "{} are left", removal.left());
+            assert!(tokio::time::Instant::now() < deadline, "{} removals are still pending", removal.left());
             tokio::task::yield_now().await;
         }
         stop.cancel();
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_between_two_steps_leaves_the_rest_to_the_next_start() {
+    async fn interrupted_removal_stays_pending_for_the_next_start() {
         let folder = tempfile::tempdir().unwrap();
         let name = TopicName::new("public/default/t").unwrap();
         {

@@ -1,7 +1,8 @@
-//! Which ledgers of a topic are still needed, and deleting those that are not.
+//! Ledger retention: decides which ledgers of a topic are still needed, and deletes the others.
 //!
-//! A ledger goes when every subscription has acknowledged all of it and none has set aside a message of it, and
-//! retention does not keep it. The open one never goes. Checked for loaded topics from time to time, in the background.
+//! A ledger is deleted when every subscription has acknowledged all its messages, none of them is
+//! quarantined, and the retention policy does not retain it. The open ledger is never deleted. A background
+//! task checks the loaded topics periodically.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,39 +13,39 @@ use weir_store::{LedgerInfo, Position};
 
 use crate::topic::Topic;
 
-/// How long acknowledged messages are kept.
+/// Retention settings for acknowledged messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// An acknowledged ledger goes when the topic is at least so large without it; `None`: never for that.
-    /// Default: 0. Pulsar: `defaultRetentionSizeInMB`.
+    /// An acknowledged ledger is deleted if the topic has at least this many bytes without it. `None` sets no
+    /// size limit. Default: 0. Pulsar: `defaultRetentionSizeInMB`.
     pub size: Option<u64>,
-    /// It goes when it was closed longer ago than this; `None`: never for that. Default: zero. Pulsar:
-    /// `defaultRetentionTimeInMinutes`.
+    /// An acknowledged ledger is deleted if it has been closed for longer than this. `None` sets no time
+    /// limit. Default: zero. Pulsar: `defaultRetentionTimeInMinutes`.
     pub time: Option<Duration>,
-    /// How often this is looked at. Default: 120 s. Pulsar: `retentionCheckIntervalInSeconds`.
+    /// Interval between retention checks. Default: 120 s. Pulsar: `retentionCheckIntervalInSeconds`.
     pub check: Duration,
 }
 
-/// What a namespace or a topic says of it. As in Pulsar's `RetentionPolicies`, −1 is without end, and 0 for both keeps
-/// nothing.
+/// The retention policy of a namespace or topic. As in Pulsar's `RetentionPolicies`, −1 means unlimited, and
+/// 0 for both fields retains nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RetentionPolicy {
-    /// Minutes.
+    /// Retention time in minutes.
     pub time: i32,
-    /// Mebibytes.
+    /// Retention size in mebibytes.
     pub size: i64,
 }
 
 impl Default for Retention {
-    /// Pulsar's: what is acknowledged is not kept.
+    /// Returns Pulsar's default, which retains no acknowledged messages.
     fn default() -> Self {
         Self { size: Some(0), time: Some(Duration::ZERO), check: Duration::from_secs(120) }
     }
 }
 
 impl Retention {
-    /// With what a level below the broker's says.
+    /// Applies the policy of a namespace or topic, if there is one.
     pub(crate) fn but(self, said: Option<RetentionPolicy>) -> Self {
         let Some(RetentionPolicy { time, size }) = said else { return self };
         Self {
@@ -54,13 +55,14 @@ impl Retention {
         }
     }
 
-    /// The first ledger that stays. `ledgers` are the topic's, oldest first, the last one open; `marks` are the
-    /// positions up to which its subscriptions have acknowledged; `now` is in milliseconds since 1970.
+    /// Returns the id of the first ledger to retain. `ledgers` are the topic's ledgers, oldest first and
+    /// ending with the open one. `mark_deletes` are the subscriptions' mark-delete positions. `now` is in
+    /// milliseconds since the Unix epoch.
     ///
-    /// One of `size` and `time` is enough for a ledger to go; so what is to be kept for a while needs both.
+    /// Exceeding either `size` or `time` deletes a ledger, so both must be set to retain anything.
     ///
-    /// Source: Pulsar `ManagedLedgerImpl.internalTrimLedgers`. There readers do not hold ledgers; here they do
-    /// while they are connected.
+    /// Source: Pulsar `ManagedLedgerImpl.internalTrimLedgers`. Unlike in Pulsar, connected readers also
+    /// prevent deletion.
     pub(crate) fn first_kept(&self, ledgers: &[LedgerInfo], marks: &[Option<Position>], now: u64) -> u64 {
         let Some((open, closed)) = ledgers.split_last() else { return 0 };
         let mut left: u64 = ledgers.iter().map(|one| one.holds.bytes).sum();
@@ -78,7 +80,7 @@ impl Retention {
     }
 }
 
-/// Whether a mark-delete position lies at or behind a ledger's last entry.
+/// Returns whether a mark-delete position is at or after a ledger's last entry.
 fn is_done(ledger: &LedgerInfo, mark: Option<Position>) -> bool {
     mark.is_some_and(|mark| {
         mark.ledger > ledger.ledger
@@ -86,14 +88,14 @@ fn is_done(ledger: &LedgerInfo, mark: Option<Position>) -> bool {
     })
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Looks after the topics that `loaded` gives, until `stop`: closes ledgers whose time has come, deletes those
-/// that nobody needs. Ends when what `loaded` asks is gone.
+/// Periodically runs maintenance on the loaded topics: rolls due ledgers and deletes unneeded ones. Ends when
+/// `stop` is cancelled or the broker is dropped.
 pub(crate) async fn look_after<T: Send + Sync + 'static>(
     of: Weak<T>,
     loaded: fn(&T) -> Vec<Arc<Topic>>,
@@ -113,8 +115,8 @@ pub(crate) async fn look_after<T: Send + Sync + 'static>(
                     return;
                 }
                 if let Err(error) = topic.look_after(retention, now(), &|| !stop.is_cancelled()) {
-                    tracing::warn!(topic = %topic.name(), %error, "ledgers not looked after; trying again later");
-                    // What the store cannot do for one topic it cannot do for the next.
+                    tracing::warn!(topic = %topic.name(), %error, "ledger maintenance failed; will retry");
+                    // A store-wide failure would affect the remaining topics too.
                     if topic.core().log.paused().is_some_and(|paused| paused.is_of_everything()) {
                         return;
                     }
@@ -122,7 +124,7 @@ pub(crate) async fn look_after<T: Send + Sync + 'static>(
             }
         };
         if tokio::task::spawn_blocking(work).await.is_err() {
-            tracing::error!("looking after ledgers panicked; trying again later");
+            tracing::error!("ledger maintenance panicked; will retry");
         }
     }
 }
@@ -136,7 +138,8 @@ mod tests {
     const KEEP_NOTHING: Retention =
         Retention { size: Some(0), time: Some(Duration::ZERO), check: Duration::ZERO };
 
-    /// Ledgers 1, 2, … of ten entries and 100 bytes, closed at 1000, 2000, … but for the last.
+    /// Returns ledgers with ids from 1, each with ten entries and 100 bytes. Ledger `n` was closed at `n *
+    /// 1000`; the last is open.
     fn ledgers(count: u64) -> Vec<LedgerInfo> {
         let one = |ledger| LedgerInfo {
             ledger,
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_subscription_holds_its_ledger() {
+    fn slowest_subscription_retains_its_ledger() {
         let check = |marks: &[Option<Position>], first: u64| {
             assert_eq!(KEEP_NOTHING.first_kept(&ledgers(4), marks, 10_000), first, "{marks:?}");
         };
@@ -167,11 +170,11 @@ mod tests {
         check(&[at(4, 9), at(2, 3)], 2);
         check(&[at(4, 9), None], 1);
         assert_eq!(KEEP_NOTHING.first_kept(&[], &[None], 0), 0);
-        assert_eq!(KEEP_NOTHING.first_kept(&ledgers(1), &[], 10_000), 1, "the open one stays");
+        assert_eq!(KEEP_NOTHING.first_kept(&ledgers(1), &[], 10_000), 1, "the open ledger is retained");
     }
 
     #[test]
-    fn a_policy_is_said_in_minutes_and_mebibytes() {
+    fn policy_uses_minutes_and_mebibytes() {
         let check = |time, size, expected| {
             let Retention { time, size, .. } = KEEP_NOTHING.but(Some(RetentionPolicy { time, size }));
             assert_eq!((time.map(|time| time.as_secs()), size), expected);
@@ -184,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_acknowledged_is_kept_by_size_and_time() {
+    fn acknowledged_ledgers_are_retained_by_size_and_time() {
         let check = |size, millis: Option<u64>, first: u64| {
             let time = millis.map(Duration::from_millis);
             let retention = Retention { size, time, ..KEEP_NOTHING };

@@ -1,12 +1,16 @@
-//! Filters with much to do leave a processor, and a judging thread, to others.
+//! Filter scheduler: keeps busy filters from occupying every CPU and every filter worker.
 //!
-//! Giving way in between ([`weir_filter::Courtesy`]) is not enough where they keep every processor busy, and of no use to a message
-//! that waits for a judging thread. So as long as other topics get messages, or siblings that have no filter or keep up,
-//! those that are behind or whose batches take long take turns, in one place fewer than there are of those. With nobody else
-//! there they have all; as does one that would not catch up otherwise. They take turns then, too, in places enough for that:
-//! who waited for a judging thread instead would hold what he has read, and others on his connection would wait for the room.
+//! Cooperative yielding ([`weir_filter::Courtesy`]) is not enough when filters saturate all CPUs, and does
+//! not help a message that waits for a worker. A subscription is *busy* if it is catching up on a backlog or
+//! its batches are slow, and it then evaluates only while it holds a slot.
 //!
-//! Growth: a place in a queue for each of them.
+//! While other topics receive messages, or sibling subscriptions are unfiltered or keeping up, busy
+//! subscriptions share a restricted pool with one slot fewer than there are CPUs or workers. Without such
+//! traffic, or if a subscription would otherwise never catch up, they use a pool that is large enough to
+//! saturate all workers. Slots are needed even then: a subscription that waited for a worker instead would
+//! hold the entries that it has read, and others on its connection would wait for that memory budget.
+//!
+//! Memory: one queue entry per busy subscription.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,37 +22,38 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use weir_store::{Neighbours, TopicId};
 
-/// So long it takes to tell who does not catch up.
+/// Observation time needed to tell that a subscription is not catching up.
 const A_WHILE: Duration = Duration::from_secs(1);
 
-/// A read that takes longer waits for a disk or an object store, and needs no place for that.
+/// A read that takes longer is waiting for a disk or an object store, and releases its slot.
 const LONGEST_READ: Duration = Duration::from_millis(20);
 
-/// A batch that keeps a judging thread for longer takes long.
+/// A batch that occupies a filter worker for longer is slow.
 const A_MOMENT: Duration = Duration::from_millis(1);
 
-/// What a turn is expected to take before one has: as long as a hop may.
+/// Assumed duration of a subscription's first time slice: the time limit of one worker job.
 const FIRST_TURN: Duration = Duration::from_millis(200);
 
-/// A place is waited for so many times as long as if all in front were as quick as oneself; then it goes without. So a slow
-/// filter slows the others by no more than that.
+/// A subscription waits for a slot this many times as long as the queue would take if all others were as fast
+/// as itself, and then proceeds without one. This bounds how much a slow filter delays the others.
 const PATIENCE: f64 = 2.0;
 
-/// Who is behind takes turns as long as he judges so many times what his topic gets.
+/// A lagging subscription stays in the restricted pool while it evaluates at least this multiple of the
+/// topic's publish rate.
 const CATCHES_UP: u64 = 2;
 
-/// So many places keep a judging thread busy: one reads while the other one is judged.
+/// Slots needed to saturate one filter worker: one subscription reads while the other evaluates.
 const PLACES_PER_THREAD: usize = 2;
 
-/// Of all topics.
+/// The scheduler state shared by all topics.
 pub(crate) struct Scans {
-    /// Leave a processor to others.
+    /// Slots that leave one CPU free for other work.
     few: Places,
-    /// Keep all judging threads busy.
+    /// Slots that saturate all filter workers.
     plenty: Places,
-    /// Those who have a turn, or wait for one.
+    /// Subscriptions that hold or await a time slice.
     in_line: Count,
-    /// Topics without a scan that got a message. Held for moments.
+    /// Topics without busy subscriptions that recently received a message. Held briefly.
     others: Mutex<Neighbours>,
 }
 
@@ -57,57 +62,57 @@ struct Places {
     n: usize,
 }
 
-/// Of one topic.
+/// The scheduler state of one topic.
 #[derive(Default)]
 pub(crate) struct TopicScans {
-    /// Its subscriptions whose filters have much to do, and are at it.
+    /// The topic's subscriptions that are currently busy.
     pub(crate) at_work: Count,
-    /// When another one of its subscriptions last had something beside them. Held for moments.
+    /// When a subscription that is not busy last dispatched concurrently with a busy one. Held briefly.
     sibling: Mutex<Option<Instant>>,
 }
 
-/// How many hold a clone of what is in it.
+/// Counts the clones of its `Arc`.
 #[derive(Default)]
 pub(crate) struct Count(Arc<()>);
 
-/// A topic, at this moment.
+/// The scheduler's current view of a topic.
 #[derive(Clone, Copy)]
 pub(crate) struct Scanned<'a> {
     pub(crate) all: &'a Scans,
     pub(crate) id: TopicId,
     pub(crate) scans: &'a TopicScans,
-    /// How many entries it has got so far.
+    /// Entries appended to the topic so far.
     pub(crate) appended: u64,
 }
 
-/// How much the filters of one subscription have to do.
+/// The scheduler state of one subscription.
 #[derive(Default)]
 pub(crate) struct Scan {
-    /// Among its topic's, as long as it is much and it is at it.
+    /// Counts the subscription in [`TopicSchedule::busy`] while it is busy.
     counted: Option<Arc<()>>,
     behind: Option<Behind>,
-    /// How many batches in a row took long. One may have only waited for a processor.
+    /// Consecutive slow batches. A single one may only have waited for a CPU.
     n_long: u32,
     turn: Option<Turn>,
     last_turn: Option<Duration>,
-    /// Since its last read.
+    /// Whether the subscription has left the budget queue since its last read.
     has_stepped_aside: bool,
 }
 
 struct Behind {
     since: Instant,
-    /// [`Scanned::appended`] at that time.
+    /// [`SchedulingContext::appended`] when the lag began.
     appended: u64,
-    /// Entries since.
+    /// Entries evaluated since the lag began.
     judged: u64,
-    /// Since when it has nothing to do, or nobody to do it for.
+    /// Since when the subscription has had no work or no available consumer.
     rests_since: Option<Instant>,
 }
 
 struct Turn {
     begun: Instant,
-    /// None if it would have had to wait too long.
-    #[cfg_attr(not(test), expect(dead_code, reason = "it is held"))]
+    /// `None` if the wait for a slot timed out.
+    #[cfg_attr(not(test), expect(dead_code, reason = "held until the time slice ends"))]
     place: Option<OwnedSemaphorePermit>,
     _in_line: Arc<()>,
 }
@@ -134,14 +139,14 @@ impl Scans {
 }
 
 impl Scanned<'_> {
-    /// It has got a message.
+    /// Records that the topic has received a message.
     pub(crate) fn note_message(self) {
         if self.scans.at_work.get() == 0 {
             self.all.others.lock().note(self.id, Instant::now());
         }
     }
 
-    /// One of its subscriptions that has little to do has something to deliver.
+    /// Records that a subscription which is not busy has entries to deliver.
     fn note_sibling(self) {
         if self.scans.at_work.get() > 0 {
             *self.scans.sibling.lock() = Some(Instant::now());
@@ -156,9 +161,10 @@ impl Scanned<'_> {
 }
 
 impl Scan {
-    /// Before room is taken for a read: who is behind reads in his turn.
+    /// Acquires a time slice if the subscription is lagging. Call this before reserving memory for a read.
     pub(crate) async fn before_read(&mut self, topic: Scanned<'_>) {
-        // After a long rest, what has come meanwhile does not tell whether it catches up.
+        // After a long suspension, the entries that arrived in the meantime do not show whether it is
+        // catching up.
         self.behind
             .take_if(|behind| behind.rests_since.take().is_some_and(|since| since.elapsed() >= A_WHILE));
         if self.behind.is_some() {
@@ -166,13 +172,14 @@ impl Scan {
         }
     }
 
-    /// Whether it leaves the line for room, to wait for its turn first: with room and without a turn, it would keep others in
-    /// that line. Once a read, or it might never have both.
+    /// Returns whether the subscription should leave the budget queue and first wait for a time slice.
+    /// Holding memory without a time slice would block others in that queue. Returns true only once per read,
+    /// because it might otherwise never hold both.
     pub(crate) fn steps_aside(&mut self) -> bool {
         self.behind.is_some() && !std::mem::replace(&mut self.has_stepped_aside, true)
     }
 
-    /// Waits for a read; in its turn as long as that is quick.
+    /// Awaits a read, and releases the time slice if the read is slow.
     pub(crate) async fn read<T>(&mut self, read: impl Future<Output = T>) -> T {
         let mut read = pin!(read);
         if self.turn.is_some()
@@ -184,14 +191,15 @@ impl Scan {
         read.await
     }
 
-    /// New entries were read; `is_behind`: there were more than one read takes.
+    /// Records a read of new entries. `is_behind` means that more entries were available than one read
+    /// returns.
     pub(crate) fn note_read(&mut self, topic: Scanned<'_>, is_behind: bool) {
         let new = || Behind { since: Instant::now(), appended: topic.appended, judged: 0, rests_since: None };
         self.behind = is_behind.then(|| self.behind.take().unwrap_or_else(new));
         self.has_stepped_aside = false;
     }
 
-    /// Before what was read is judged.
+    /// Acquires a time slice for evaluation if the subscription is busy.
     pub(crate) async fn before_judging(&mut self, topic: Scanned<'_>) {
         if self.behind.is_some() || self.n_long > 1 {
             self.counted.get_or_insert_with(|| Arc::clone(&topic.scans.at_work.0));
@@ -201,13 +209,13 @@ impl Scan {
         }
     }
 
-    /// What was read goes out without a filter.
+    /// Records that entries are dispatched without a filter.
     pub(crate) fn unfiltered(&mut self, topic: Scanned<'_>) {
         *self = Self::default();
         topic.note_sibling();
     }
 
-    /// So many entries have kept a judging thread for so long.
+    /// Records that evaluating `entries` entries occupied a filter worker for `elapsed`.
     pub(crate) fn judged(&mut self, entries: usize, took: Duration) {
         self.n_long = if took > A_MOMENT { self.n_long.saturating_add(1) } else { 0 };
         if let Some(behind) = &mut self.behind {
@@ -215,31 +223,33 @@ impl Scan {
         }
     }
 
-    /// Whether it has much to do, and is at it.
+    /// Returns whether the subscription is currently busy.
     pub(crate) fn is_at_work(&self) -> bool {
         self.counted.is_some()
     }
 
-    /// Whether it may keep a second processor busy, by reading ahead. Not if it would wait for its next turn with that.
+    /// Returns whether the subscription may use a second CPU to read ahead. It may not if it would then hold
+    /// those entries while waiting for its next time slice.
     pub(crate) fn has_room(&self, all: &Scans) -> bool {
         self.turn.is_none() || (all.few.free.available_permits() > 0 && all.in_line.get() <= all.plenty.n)
     }
 
-    /// It needs no processor for now.
+    /// Releases the time slice.
     pub(crate) fn end_turn(&mut self) {
         if let Some(turn) = self.turn.take() {
             self.last_turn = Some(turn.begun.elapsed());
         }
     }
 
-    /// It waits for messages. If its batches take long it is at work all the same: its topic is no quiet one.
+    /// Records that the subscription waits for messages. If its batches are slow it still counts as busy, so
+    /// that its topic is not treated as quiet.
     pub(crate) fn idle(&mut self) {
         let counted = self.counted.take().filter(|_| self.n_long > 1);
         self.rest();
         self.counted = counted;
     }
 
-    /// It has nothing to do, or nobody to do it for.
+    /// Records that the subscription has no work or no available consumer.
     pub(crate) fn rest(&mut self) {
         (self.counted, self.turn) = (None, None);
         if let Some(behind) = &mut self.behind {
@@ -278,14 +288,15 @@ mod tests {
         Scanned { all, id: TopicId(1), scans, appended: 0 }
     }
 
-    /// With one place, and another topic that is there for as long as the test takes.
+    /// Returns a scheduler with one restricted slot, and a quiet topic that stays active for the whole test.
     fn beside_another() -> Scans {
         let all = Scans::new(2);
         all.others.lock().note(QUIET, Instant::now() + LONG);
         all
     }
 
-    /// Whether it judges in one of the few places, which it then leaves; `None` if it waits for a place.
+    /// Acquires and releases a slot, and returns whether it came from the restricted pool. Returns `None` if
+    /// it would have to wait.
     async fn leaves_room(scan: &mut Scan, topic: Scanned<'_>, is_behind: bool) -> Option<bool> {
         scan.note_read(topic, is_behind);
         timeout(Duration::ZERO, scan.before_judging(topic)).await.ok()?;
@@ -294,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn others_are_topics_without_a_scan_at_work_that_got_a_message() {
+    async fn quiet_topic_with_traffic_restricts_busy_subscriptions() {
         let (all, [of_hot, of_other]) = (Scans::new(2), <[TopicScans; 2]>::default());
         let [mut scan, mut others] = <[Scan; 2]>::default();
         let hot = hot(&all, &of_hot);
@@ -309,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn others_are_siblings_that_keep_up() {
+    async fn sibling_that_keeps_up_restricts_busy_subscriptions() {
         for is_filtered in [true, false] {
             let (all, scans) = (Scans::new(2), TopicScans::default());
             let (topic, [mut scan, mut sibling]) = (hot(&all, &scans), <[Scan; 2]>::default());
@@ -327,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn with_nobody_beside_them_only_so_many_read_as_keep_the_threads_busy() {
+    async fn without_other_traffic_readers_are_limited_to_the_full_pool() {
         let (all, scans) = (Scans::new(2), TopicScans::default());
         let mut many = [(); 5].map(|()| Scan { last_turn: Some(LONG), ..Scan::default() });
         let mut read = Vec::new();
@@ -344,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_steps_aside_once_a_read() {
+    fn lagging_subscription_leaves_the_budget_queue_once_per_read() {
         let (all, scans, mut scan) = (Scans::new(2), TopicScans::default(), Scan::default());
         for is_behind in [true, true, false] {
             scan.note_read(hot(&all, &scans), is_behind);
@@ -353,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_that_waits_keeps_no_place() {
+    async fn slow_read_releases_its_slot() {
         let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         scan.note_read(hot(&all, &scans), true);
         scan.before_read(hot(&all, &scans)).await;
@@ -362,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_keeps_up_leaves_room_after_two_long_batches() {
+    async fn two_slow_batches_make_a_subscription_busy() {
         let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         for (took, takes) in [(LONG, false), (LONG, true), (A_MOMENT, false)] {
             scan.judged(1, took);
@@ -373,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_would_not_catch_up_leaves_no_room() {
+    async fn subscription_that_cannot_catch_up_uses_the_full_pool() {
         let (all, scans, mut scan) = (beside_another(), TopicScans::default(), Scan::default());
         assert_eq!(leaves_room(&mut scan, hot(&all, &scans), true).await, Some(true));
         scan.behind.as_mut().unwrap().since -= A_WHILE;
@@ -382,7 +393,7 @@ mod tests {
             let topic = Scanned { appended, ..hot(&all, &scans) };
             assert_eq!(leaves_room(&mut scan, topic, true).await, Some(takes));
         }
-        // A consumer that runs out of permits does not make that forgotten; one that was away does.
+        // Briefly running out of permits does not reset the lag measurement, but a long absence does.
         let topic = Scanned { appended: 51, ..hot(&all, &scans) };
         for (rested, takes) in [(Instant::now() + LONG, false), (Instant::now() - A_WHILE, true)] {
             scan.rest();
@@ -393,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_is_waited_for_as_long_as_is_fair() {
+    async fn slot_wait_is_proportional_to_own_time_slice() {
         let (all, scans) = (beside_another(), TopicScans::default());
         let topic = hot(&all, &scans);
         let [mut slow, mut other, mut quick] =

@@ -1,9 +1,9 @@
-//! The schemas of topics: kept by version, and compared before one more is taken. How they are compared is said by
-//! `weir-schema`, how strictly by [policy](crate::policies).
+//! Schema registry. Schemas are stored by version, and each new one is checked for compatibility.
+//! `weir-schema` implements the check, and the [policy](crate::policies) sets its strictness.
 //!
-//! A topic and all its partitions have them together, and so does a non-persistent topic of the same name, as in Pulsar.
-//! They are read from the store each time: at a hundred times the versions, a producer that comes takes a hundred times
-//! the reading, up to [`MAX_VERSIONS`].
+//! As in Pulsar, a topic shares its schemas with its partitions and with the non-persistent topic of the same
+//! name. Schemas are read from the store on every use, so the cost of connecting a producer grows linearly
+//! with the number of versions, up to [`MAX_VERSIONS`].
 
 use std::sync::Arc;
 
@@ -18,43 +18,44 @@ use crate::error::BrokerError;
 use crate::retention::now;
 use crate::topic::{Core, Topic};
 
-/// The most versions that a topic may have. Each is read when a producer comes.
+/// Maximum number of schema versions per topic. All of them are read when a producer connects.
 pub const MAX_VERSIONS: usize = 1_000;
 
-/// The most bytes that the definitions of a topic's schemas may have, all together.
+/// Maximum total size of a topic's schema definitions, in bytes.
 pub const MAX_DEFINITIONS: usize = 16 * 1024 * 1024;
 
-/// The most bytes of one definition, its properties included. It is compared while others wait.
+/// Maximum size of one definition including its properties, in bytes. Other registrations wait while it is
+/// checked.
 pub const MAX_DEFINITION: usize = 512 * 1024;
 
 const SCHEMAS: &str = "schemas";
 
-/// A schema that a topic has.
+/// One version of a topic's schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSchema {
-    /// Counts from 0; a deletion takes a number, too.
+    /// The version, counted from 0. A deletion also uses up a version.
     pub version: u64,
-    /// When it was taken, in milliseconds since 1970.
+    /// Registration time in milliseconds since the Unix epoch.
     pub since: u64,
-    /// What it says.
+    /// The schema definition.
     pub schema: Schema,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Row {
     since: u64,
-    /// Nothing: here, all before it were deleted.
+    /// `None` marks the deletion of all earlier versions.
     schema: Option<Schema>,
 }
 
-/// The schemas of all topics. All methods block on the disk.
+/// The schemas of all topics. All methods block on disk I/O.
 pub(crate) struct Schemas {
     records: Records,
-    /// Held across the disk: one adds a version at a time.
+    /// Serializes changes. Held across disk I/O.
     changing: Mutex<()>,
 }
 
-/// What a topic's rows begin with. No name holds a line's end.
+/// Returns the key prefix of a topic's records. Topic names cannot contain a newline.
 fn prefix(topic: &TopicName) -> String {
     format!("{}\n", topic.base().without_domain())
 }
@@ -64,7 +65,7 @@ impl Schemas {
         Self { records, changing: Mutex::new(()) }
     }
 
-    /// Those that a topic has, oldest first, and the number of the next one.
+    /// Returns a topic's schemas, oldest first, and the next free version.
     fn read(&self, topic: &TopicName) -> Result<(Vec<TopicSchema>, u64), BrokerError> {
         let mut known = Vec::new();
         let next = self.visit(topic, |version, Row { since, schema }| match schema {
@@ -84,7 +85,7 @@ impl Schemas {
         Ok(found)
     }
 
-    /// Visits a topic's rows, oldest first, and returns the next free version.
+    /// Visits a topic's records, oldest first, and returns the next free version.
     fn visit(&self, topic: &TopicName, mut visit: impl FnMut(u64, Row)) -> Result<u64, BrokerError> {
         let prefix = prefix(topic);
         let mut next = 0;
@@ -107,7 +108,7 @@ impl Schemas {
         Ok(self.records.put(SCHEMAS, &key, &Written { since: now(), schema })?)
     }
 
-    /// The version of a schema that is there, or is added.
+    /// Returns the version of a schema, registering the schema if it is new.
     fn add(
         &self,
         topic: &TopicName,
@@ -115,7 +116,7 @@ impl Schemas {
         compatibility: Compatibility,
     ) -> Result<u64, BrokerError> {
         check_size(schema)?;
-        // Most that come bring one that is there: they wait for nobody.
+        // Most clients supply a schema that is already registered, so check that without the lock.
         if let Some(version) = find(&self.read(topic)?.0, schema) {
             return Ok(version);
         }
@@ -130,22 +131,23 @@ impl Schemas {
         let bytes: usize = definitions.iter().copied().chain([schema]).map(size).sum();
         if known.len() >= MAX_VERSIONS || bytes > MAX_DEFINITIONS {
             return Err(BrokerError::TooMany(format!(
-                "{} may have {MAX_VERSIONS} schemas of {MAX_DEFINITIONS} bytes together; delete them to begin anew",
+                "topic {} has reached the limit of {MAX_VERSIONS} schemas or {MAX_DEFINITIONS} bytes \
+                     in total; delete its schemas to register new ones",
                 topic.base()
             )));
         }
         self.write(topic, next, Some(schema))?;
-        tracing::info!(topic = %topic.base(), version = next, kind = %schema.kind, "the topic has a new schema");
+        tracing::info!(topic = %topic.base(), version = next, kind = %schema.kind, "registered new schema version");
         Ok(next)
     }
 
-    /// Forgets all of a topic's schemas, as if there had been none.
+    /// Removes all schema records of a topic, including the version history.
     pub(crate) fn forget(&self, topic: &TopicName) -> Result<(), BrokerError> {
         let _one_at_a_time = self.changing.lock();
         Ok(self.records.delete_all(SCHEMAS, &prefix(topic))?)
     }
 
-    /// The same for all of a namespace.
+    /// Removes the schema records of all topics in a namespace.
     pub(crate) fn forget_in(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
         let _one_at_a_time = self.changing.lock();
         Ok(self.records.delete_all(SCHEMAS, &format!("{namespace}/"))?)
@@ -166,17 +168,17 @@ fn check_size(schema: &Schema) -> Result<(), BrokerError> {
     match size(schema) {
         size if size > MAX_DEFINITION => Err(BrokerError::Schema(SchemaError::Invalid {
             kind: schema.kind,
-            reason: format!("it has {size} bytes, at most {MAX_DEFINITION} are taken"),
+            reason: format!("its size of {size} bytes exceeds the limit of {MAX_DEFINITION}"),
         })),
         _ => Ok(()),
     }
 }
 
 impl Topic {
-    /// Registers the schema that a producer brings; gives back its version.
+    /// Registers a producer's schema and returns its version.
     ///
     /// # Errors
-    /// [`BrokerError::Schema`] when it is none, or does not go with those that the topic has.
+    /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible with the topic's schemas.
     pub async fn add_schema(&self, schema: Schema) -> Result<u64, BrokerError> {
         let add = move |core: &Arc<Core>| {
             let rule = core.engine.policies.rule(&core.name);
@@ -185,11 +187,11 @@ impl Topic {
         self.core().blocking("adding a schema", add).await
     }
 
-    /// Takes the schema that a consumer brings: it has to read what the topic's has written. It becomes the topic's
-    /// where there is nobody and nothing yet. [`Kind::AutoConsume`] goes with any.
+    /// Checks that a consumer's schema can read the topic's messages. If the topic is unused and has no
+    /// schema, registers the schema. [`Kind::AutoConsume`] is always accepted.
     ///
     /// # Errors
-    /// [`BrokerError::Schema`] when it does not.
+    /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible.
     pub async fn check_schema(&self, schema: Schema) -> Result<(), BrokerError> {
         if schema.kind == Kind::AutoConsume {
             return Ok(());
@@ -224,13 +226,13 @@ impl Broker {
     ) -> Result<T, BrokerError> {
         let broker = Arc::clone(self);
         let work = tokio::task::spawn_blocking(move || work(&broker)).await;
-        work.map_err(|_panicked| BrokerError::lost("a look at schemas"))?
+        work.map_err(|_panicked| BrokerError::lost("a schema operation"))?
     }
 
-    /// The schemas that a topic has, oldest first; none if there is no such topic.
+    /// Returns a topic's schemas, oldest first. The list is empty if the topic does not exist.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn schemas(self: &Arc<Self>, topic: &TopicName) -> Result<Vec<TopicSchema>, BrokerError> {
         let topic = topic.clone();
         self.with_schemas(move |broker| Ok(broker.engine().schemas.read(&topic)?.0)).await
@@ -239,7 +241,7 @@ impl Broker {
     /// Returns one version of a topic's schema, or the latest if `version` is `None`.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn schema(
         self: &Arc<Self>,
         topic: &TopicName,
@@ -249,11 +251,11 @@ impl Broker {
         self.with_schemas(move |broker| broker.engine().schemas.read_one(&topic, version)).await
     }
 
-    /// Adds a schema to a topic, which need not be there yet; gives back its version.
+    /// Registers a schema for a topic, which need not exist yet, and returns its version.
     ///
     /// # Errors
-    /// [`BrokerError::Schema`] when it is none, or does not go with those that the topic has; when there is no such
-    /// namespace.
+    /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible with the topic's schemas.
+    /// Also fails if the namespace does not exist.
     pub async fn add_schema(self: &Arc<Self>, topic: &TopicName, schema: Schema) -> Result<u64, BrokerError> {
         let topic = topic.clone();
         self.with_schemas(move |broker| {
@@ -266,10 +268,11 @@ impl Broker {
         .await
     }
 
-    /// Deletes a topic's schemas; gives back the number that the deletion takes, so that no version comes twice.
+    /// Deletes a topic's schemas and returns the version of the deletion marker, which prevents the reuse of
+    /// versions.
     ///
     /// # Errors
-    /// When the store cannot be written.
+    /// Fails if the store cannot be written.
     pub async fn delete_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<u64, BrokerError> {
         let topic = topic.clone();
         self.with_schemas(move |broker| {
@@ -282,10 +285,10 @@ impl Broker {
         .await
     }
 
-    /// Forgets a topic's schemas: versions count from 0 again.
+    /// Deletes a topic's schemas and version history, so that versions start at 0 again.
     ///
     /// # Errors
-    /// When the store cannot be written.
+    /// Fails if the store cannot be written.
     pub async fn forget_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<(), BrokerError> {
         let topic = topic.clone();
         self.with_schemas(move |broker| broker.engine().schemas.forget(&topic)).await

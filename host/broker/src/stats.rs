@@ -1,112 +1,113 @@
-//! What a topic tells of itself. Plain data under Pulsar's names: a caller makes JSON of it.
+//! Topic statistics, as plain data that the caller serializes to JSON.
 //!
-//! Source of the names: Pulsar's `TopicStats`, `SubscriptionStats`, `ConsumerStats`, `PublisherStats`. Their moments are
-//! text; those that are weir's own are milliseconds since 1970, as everywhere in its REST.
-//! Only members that this broker really knows are here; clients take missing ones for 0. Counters begin
-//! at 0 when the topic is loaded, as Pulsar's do.
+//! Field names follow Pulsar's `TopicStats`, `SubscriptionStats`, `ConsumerStats` and `PublisherStats`.
+//! Connection times are strings, as in Pulsar. weir's own timestamps are milliseconds since the Unix epoch,
+//! as everywhere in its REST API. Fields that this broker does not track are omitted; clients read them as 0.
+//! As in Pulsar, counters restart at 0 when the topic is loaded.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// A topic, or one partition.
+/// Statistics of a non-partitioned topic or of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicStats {
-    /// Messages published a second, of late.
+    /// Recent publish rate in messages per second.
     pub msg_rate_in: f64,
-    /// Their bytes.
+    /// Recent publish rate in bytes per second.
     pub msg_throughput_in: f64,
-    /// Messages sent to consumers a second, of late.
+    /// Recent dispatch rate in messages per second.
     pub msg_rate_out: f64,
-    /// Their bytes.
+    /// Recent dispatch rate in bytes per second.
     pub msg_throughput_out: f64,
     /// Messages published.
     pub msg_in_counter: u64,
-    /// Their bytes, as stored.
+    /// Bytes published, as stored.
     pub bytes_in_counter: u64,
-    /// Messages sent to consumers, of all subscriptions, those that are gone included.
+    /// Messages dispatched by all subscriptions, including deleted ones.
     pub msg_out_counter: u64,
-    /// Their bytes.
+    /// Bytes dispatched by all subscriptions, including deleted ones.
     pub bytes_out_counter: u64,
-    /// Messages that were lost to subscriptions, those that are gone included, if the topic is not persistent: each
-    /// once for each that it was lost to. (Pulsar has rates: `msgDropRate`.)
+    /// For a non-persistent topic, the messages dropped, counted once per affected subscription, including
+    /// deleted ones. Pulsar reports a rate instead (`msgDropRate`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub msg_drop_counter: Option<u64>,
-    /// Bytes of a published message, on average.
+    /// Average size of a published message in bytes.
     pub average_msg_size: f64,
-    /// Bytes of all entries that are kept.
+    /// Size of all retained entries in bytes.
     pub storage_size: u64,
-    /// Bytes of those that lie in the object store.
+    /// Size of the offloaded entries in bytes.
     pub offloaded_storage_size: u64,
-    /// The ledger that was offloaded last; 0 if none was, or it is gone.
+    /// Id of the last offloaded ledger, or 0 if no retained ledger is offloaded.
     pub last_offload_ledger_id: u64,
-    /// When that was, in milliseconds since 1970.
+    /// Time of the last successful offload, in milliseconds since the Unix epoch.
     pub last_offload_success_time_stamp: u64,
-    /// When offloading failed last, likewise.
+    /// Time of the last failed offload, in milliseconds since the Unix epoch.
     pub last_offload_failure_time_stamp: u64,
-    /// When the topic was created, in milliseconds since 1970; 0 if that is not known.
+    /// Creation time of the topic in milliseconds since the Unix epoch, or 0 if unknown.
     pub topic_creation_time_stamp: u64,
-    /// The publish time of the last stored message; 0 if there is none.
+    /// Publish time of the last stored message, or 0 if there is none.
     pub last_publish_time_stamp: u64,
-    /// The earliest `earliest_msg_publish_time_in_backlog` of its subscriptions.
+    /// The earliest `earliest_msg_publish_time_in_backlog` of all subscriptions.
     pub earliest_msg_publish_time_in_backlogs: u64,
-    /// The backlog of the slowest subscription, in bytes of its unread entries.
+    /// Backlog size of the slowest subscription in bytes.
     pub backlog_size: u64,
-    /// Whether what producers send again is stored once: `Enabled` or `Disabled`.
+    /// Whether message deduplication is `Enabled` or `Disabled`.
     pub deduplication_status: &'static str,
     /// Connected producers.
     pub publishers: Vec<PublisherStats>,
-    /// Producers that wait until they are alone.
+    /// Producers that are waiting for exclusive access.
     pub waiting_publishers: u64,
-    /// How often a producer was alone on the topic, less one; nothing if none ever was.
+    /// The number of exclusive producers that the topic has had, minus one. Absent if it has had none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_epoch: Option<u64>,
     /// Subscriptions by name.
     pub subscriptions: BTreeMap<String, SubscriptionStats>,
 }
 
-/// Where a client connects from, and what it runs.
+/// A client's address and version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientOrigin {
-    /// Its socket address as Pulsar writes it: `/host:port`.
+    /// The socket address in Pulsar's format: `/host:port`.
     pub address: String,
-    /// The version that it sent when it connected.
+    /// The version string that the client sent when it connected.
     pub client_version: String,
 }
 
-/// A connected producer.
+/// Statistics of a connected producer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PublisherStats {
-    /// Messages published a second, of late.
+    /// Recent publish rate in messages per second.
     pub msg_rate_in: f64,
-    /// Their bytes.
+    /// Recent publish rate in bytes per second.
     pub msg_throughput_in: f64,
-    /// Unique in this broker.
+    /// An id that is unique within this broker.
     pub producer_id: u64,
-    /// Its name.
+    /// The producer name.
     pub producer_name: String,
     /// `Shared`, `Exclusive`, `WaitForExclusive` or `ExclusiveWithFencing`.
     pub access_mode: &'static str,
-    /// Messages published by it.
+    /// Messages published.
     pub msg_in_counter: u64,
-    /// Their bytes.
+    /// Bytes published.
     pub bytes_in_counter: u64,
-    /// Bytes of a message, on average.
+    /// Average message size in bytes.
     pub average_msg_size: f64,
-    /// When it came, as Pulsar writes it: RFC 3339.
+    /// Connection time in RFC 3339 format, as in Pulsar.
     pub connected_since: String,
-    /// What the client says of itself.
+    /// Metadata supplied by the client.
     pub metadata: BTreeMap<String, String>,
-    /// Its client.
+    /// The client's address and version.
     #[serde(flatten)]
     pub origin: ClientOrigin,
 }
 
 impl PublisherStats {
-    /// Adds what its producer on another partition says: a client has one of the same name on each.
+    /// Adds the statistics of the same producer on another partition. A client uses one name for all
+    /// partitions.
     pub fn add(&mut self, other: &Self) {
         self.msg_rate_in += other.msg_rate_in;
         self.msg_throughput_in += other.msg_throughput_in;
@@ -116,79 +117,82 @@ impl PublisherStats {
     }
 }
 
-/// A subscription.
+/// Statistics of a subscription.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionStats {
-    /// Messages sent a second, of late.
+    /// Recent dispatch rate in messages per second.
     pub msg_rate_out: f64,
-    /// Their bytes.
+    /// Recent dispatch rate in bytes per second.
     pub msg_throughput_out: f64,
-    /// Messages sent once more a second, of late.
+    /// Recent redelivery rate in messages per second.
     pub msg_rate_redeliver: f64,
-    /// Messages acknowledged a second, of late.
+    /// Recent acknowledgement rate in messages per second.
     pub message_ack_rate: f64,
-    /// Messages that are not acknowledged: unread ones and those out at consumers or waiting. (Pulsar
-    /// counts entries here; a batch counts with its messages.)
+    /// Unacknowledged messages, whether unread, dispatched or waiting. Each message of a batch counts,
+    /// whereas Pulsar counts entries.
     pub msg_backlog: u64,
     /// The backlog without `msg_delayed`.
     pub msg_backlog_no_delayed: u64,
-    /// Messages that dispatch has read and holds back until the time that their producer set.
+    /// Messages that the dispatcher has read and is holding until their delivery time.
     pub msg_delayed: u64,
-    /// The publish time of the oldest unacknowledged message, if that was [asked for](crate::Topic::add_backlog_times);
-    /// else, and without a backlog, 0.
+    /// Publish time of the oldest unacknowledged message, if [requested](crate::Topic::add_backlog_times). It
+    /// is 0 if not requested or if there is no backlog.
     pub earliest_msg_publish_time_in_backlog: u64,
-    /// Entries that are not acknowledged.
+    /// Unacknowledged entries.
     pub backlog_entries: u64,
-    /// Bytes from the first one that is not acknowledged on, as Pulsar counts them.
+    /// Bytes from the first unacknowledged entry onwards, as in Pulsar.
     pub backlog_size: u64,
-    /// Messages out at consumers.
+    /// Messages dispatched to consumers and not yet acknowledged.
     pub unacked_messages: u64,
-    /// Entries waiting to be delivered once more.
+    /// Entries waiting for redelivery.
     pub msg_in_replay: u64,
-    /// `Exclusive`, `Failover`, `Shared` or `Key_Shared`; empty while no consumer has come since the topic was loaded.
+    /// `Exclusive`, `Failover`, `Shared` or `Key_Shared`. Empty if no consumer has connected since the topic
+    /// was loaded.
     #[serde(rename = "type")]
     pub kind: &'static str,
-    /// Who gets everything, on a failover subscription.
+    /// Name of the active consumer of a Failover subscription.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active_consumer_name: Option<String>,
-    /// Whether it outlives its consumers.
+    /// Whether the subscription is durable.
     #[serde(rename = "isDurable")]
     pub durable: bool,
-    /// What is said of it.
+    /// The subscription's properties.
     pub subscription_properties: BTreeMap<String, String>,
-    /// The cursor's mark-delete position as `ledger:entry`; `-1:-1` before the first entry. Empty of several partitions.
+    /// The mark-delete position as `ledger:entry`, or `-1:-1` before the first entry. Empty when aggregated
+    /// over partitions.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mark_delete_position: String,
-    /// The position that is read next, in the same form.
+    /// The position of the next read, in the same format.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub read_position: String,
-    /// Runs of acknowledged entries beyond the mark-delete position.
+    /// Ranges of acknowledged entries after the mark-delete position.
     pub non_contiguous_deleted_messages_ranges: u64,
     /// Connected consumers.
     pub consumers: Vec<ConsumerStats>,
-    /// Messages sent.
+    /// Messages dispatched.
     pub msg_out_counter: u64,
-    /// Their bytes.
+    /// Bytes dispatched.
     pub bytes_out_counter: u64,
-    /// Entries sent more than once.
+    /// Entries redelivered.
     pub redelivered_counter: u64,
-    /// Messages that were acknowledged because they had waited too long.
+    /// Messages that have expired.
     pub total_msg_expired: u64,
-    /// Messages that came when no consumer wanted more, or there was no room, if the topic is not persistent.
+    /// For a non-persistent topic, the messages dropped because no consumer had permits or the inbox was
+    /// full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub msg_drop_counter: Option<u64>,
-    /// What the filters made of the messages.
+    /// The filter statistics.
     #[serde(flatten)]
     pub filter: FilterStats,
-    /// Why delivery waits at the cursor, if it does.
+    /// The reason why delivery is paused, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<PausedStats>,
 }
 
 impl SubscriptionStats {
-    /// Adds what another partition says of the subscription of that name, as Pulsar does for a partitioned topic; consumers by
-    /// their names. What cannot be added is what the first one that has it says.
+    /// Adds the statistics of the same subscription on another partition, as Pulsar does for a partitioned
+    /// topic. Consumers are merged by name. Fields that cannot be summed take the first value that is set.
     pub fn add(&mut self, other: Self) {
         self.msg_rate_out += other.msg_rate_out;
         self.msg_throughput_out += other.msg_throughput_out;
@@ -232,13 +236,13 @@ impl SubscriptionStats {
     }
 }
 
-/// Bytes of a message, on average; 0 of none.
+/// Returns the average message size in bytes, or 0 if there are no messages.
 #[expect(clippy::cast_precision_loss, reason = "a statistic; exact up to 2^52 bytes")]
 pub fn average_size(bytes: u64, messages: u64) -> f64 {
     if messages == 0 { 0.0 } else { bytes as f64 / messages as f64 }
 }
 
-/// The earliest of some times, where 0 stands for none.
+/// Returns the earliest non-zero time, or 0 if there is none.
 pub fn earliest_time(times: impl IntoIterator<Item = u64>) -> u64 {
     times.into_iter().filter(|time| *time > 0).min().unwrap_or(0)
 }
@@ -247,61 +251,63 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(|one, other| one + other)
 }
 
-/// What the chain between a topic and a subscription has said since the topic was loaded. `processed` counts
-/// judgements: it is the sum of what was accepted, rejected, rescheduled, delivered or discarded after a
-/// failure, and of the attempts that ended withheld; so rescheduled and withheld messages count in it more
-/// than once.
+/// A subscription's filter statistics since its topic was loaded.
+///
+/// `processed` counts evaluations. It is the sum of the accepted, rejected and rescheduled messages, those
+/// delivered or discarded after a failure, and the withheld attempts. A rescheduled or withheld message is
+/// therefore counted more than once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FilterStats {
-    /// Messages judged.
+    /// Message evaluations.
     #[serde(rename = "filterProcessedMsgCount")]
     pub processed: u64,
-    /// All filters said yes.
+    /// Messages that all filters accepted.
     #[serde(rename = "filterAcceptedMsgCount")]
     pub accepted: u64,
-    /// A filter said no.
+    /// Messages that a filter rejected.
     #[serde(rename = "filterRejectedMsgCount")]
     pub rejected: u64,
-    /// A filter wants to be asked again.
+    /// Evaluations in which a filter rescheduled the message.
     #[serde(rename = "filterRescheduledMsgCount")]
     pub rescheduled: u64,
-    /// A filter broke, and the message was delivered.
+    /// Messages delivered after a filter failure.
     #[serde(rename = "filterBrokeDeliveredMsgCount")]
     pub broke_delivered: u64,
-    /// Messages that were withheld, each once however often it was tried again: a filter broke on them, or
-    /// they could not be read.
+    /// Messages withheld because a filter failed on them or they could not be decoded. Each counts once,
+    /// regardless of retries.
     #[serde(rename = "filterBrokeWithheldMsgCount")]
     pub broke_withheld: u64,
-    /// Judgements that ended so, the first of each message and those after it.
+    /// Evaluations that withheld a message, including retries.
     #[serde(rename = "filterWithheldAttemptCount")]
     pub withheld_attempts: u64,
-    /// A filter broke, and the message was acknowledged.
+    /// Messages acknowledged without delivery after a filter failure.
     #[serde(rename = "filterBrokeDiscardedMsgCount")]
     pub broke_discarded: u64,
-    /// Messages that wait at this moment because a filter broke on them.
+    /// Messages currently withheld.
     #[serde(rename = "withheldMsgNow")]
     pub withheld_now: u64,
-    /// Messages that wait at this moment because a filter rescheduled them.
+    /// Messages currently rescheduled.
     #[serde(rename = "rescheduledMsgNow")]
     pub rescheduled_now: u64,
-    /// Messages that were set aside after too many tries.
+    /// Messages quarantined after too many attempts.
     #[serde(rename = "filterQuarantinedMsgCount")]
     pub quarantined: u64,
-    /// Messages that are set aside at this moment, whenever that was. They are not in the backlog.
+    /// Messages currently in quarantine, including those from before the topic was loaded. They are not part
+    /// of the backlog.
     #[serde(rename = "quarantinedMsgNow")]
     pub quarantined_now: u64,
-    /// How a filter broke last, in its own words if it gave any; at most 1024 bytes.
+    /// The last filter failure, with the filter's own error message if it gave one. At most 1024 bytes.
     #[serde(rename = "filterLastFailure", skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,
 }
 
 impl FilterStats {
-    /// Whether nothing has been judged.
+    /// Returns whether no message has been evaluated.
     pub fn is_empty(&self) -> bool {
         self.processed == 0
     }
 
-    /// Adds what others said.
+    /// Adds other statistics to these.
     pub(crate) fn add(&mut self, other: &Self) {
         self.processed += other.processed;
         self.accepted += other.accepted;
@@ -321,46 +327,46 @@ impl FilterStats {
     }
 }
 
-/// Why a subscription waits at its cursor.
+/// The reason why a subscription's delivery is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PausedStats {
-    /// A sentence that names the class.
+    /// A description of the cause. It names the class if a filter is responsible.
     pub reason: String,
-    /// Since when, in milliseconds since 1970.
+    /// Start of the pause, in milliseconds since the Unix epoch.
     pub since: u64,
 }
 
-/// A connected consumer.
+/// Statistics of a connected consumer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerStats {
-    /// Messages sent to it a second, of late.
+    /// Recent dispatch rate in messages per second.
     pub msg_rate_out: f64,
-    /// Their bytes.
+    /// Recent dispatch rate in bytes per second.
     pub msg_throughput_out: f64,
-    /// Messages sent once more a second, of late.
+    /// Recent redelivery rate in messages per second.
     pub msg_rate_redeliver: f64,
-    /// Messages acknowledged a second, of late.
+    /// Recent acknowledgement rate in messages per second.
     pub message_ack_rate: f64,
-    /// Its name.
+    /// The consumer name.
     pub consumer_name: String,
-    /// Messages that it may still be sent; negative after a batch larger than what was left.
+    /// Remaining permits. Negative after a batch that exceeded them.
     pub available_permits: i64,
-    /// Messages out at it.
+    /// Messages dispatched to this consumer and not yet acknowledged.
     pub unacked_messages: u64,
-    /// Messages sent to it.
+    /// Messages dispatched.
     pub msg_out_counter: u64,
-    /// Their bytes.
+    /// Bytes dispatched.
     pub bytes_out_counter: u64,
-    /// When it came, as Pulsar writes it: RFC 3339.
+    /// Connection time in RFC 3339 format, as in Pulsar.
     pub connected_since: String,
-    /// What the client says of itself.
+    /// Metadata supplied by the client.
     pub metadata: BTreeMap<String, String>,
-    /// Its client.
+    /// The client's address and version.
     #[serde(flatten)]
     pub origin: ClientOrigin,
-    /// When it last asked for messages, in milliseconds since 1970; 0 if it has not.
+    /// Time of the last flow command in milliseconds since the Unix epoch, or 0 if there has been none.
     pub last_consumed_flow_timestamp: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Stored messages, looked at without a subscription or without moving one; and subscriptions, moved without a consumer.
+//! Admin access to stored messages: peeking without moving a cursor, and seeking without a consumer.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use crate::error::BrokerError;
 use crate::subscription::{SeekTo, before, next};
 use crate::topic::{Core, Topic};
 
-/// An entry, and where it lies.
+/// An entry's position and bytes.
 pub type Placed = (Position, Bytes);
 
 impl Topic {
-    /// The entry at a position.
+    /// Returns the entry at a position.
     ///
     /// # Errors
-    /// When there is none ([`BrokerError::MessageNotFound`]), or the store cannot be read.
+    /// Fails if there is no such entry ([`BrokerError::MessageNotFound`]) or the store cannot be read.
     pub async fn entry(&self, position: Position) -> Result<Placed, BrokerError> {
         let read = move |core: &Arc<Core>| {
             let entry = core.log.read(core.id, position, 1, 0)?.into_iter().next();
@@ -28,16 +28,17 @@ impl Topic {
         self.core().blocking("reading", read).await.map(|entry| (entry.position, entry.bytes))
     }
 
-    /// The `nth` entry that is stored, from 1 on; from the end backwards, if `from_end`.
+    /// Returns the `nth` stored entry, counted from 1. Counts backwards from the newest if `from_end` is
+    /// true.
     ///
     /// # Errors
-    /// As [`entry`](Self::entry).
+    /// See [`entry`](Self::entry).
     pub async fn nth_entry(&self, nth: u64, from_end: bool) -> Result<Placed, BrokerError> {
         let find = move |core: &Arc<Core>| {
             let ledgers = core.log.ledgers(core.id)?;
             let all: u64 = ledgers.iter().map(|one| one.holds.entries).sum();
             let missing = || {
-                let reason = format!("topic {} has {all} entries, none with the number {nth}", core.name);
+                let reason = format!("topic {} has {all} entries, so entry number {nth} does not exist", core.name);
                 BrokerError::MessageNotFound(reason)
             };
             let index = if from_end { all.checked_sub(nth) } else { nth.checked_sub(1) };
@@ -45,7 +46,7 @@ impl Topic {
             for one in ledgers {
                 match left.checked_sub(one.holds.entries) {
                     Some(rest) => left = rest,
-                    // Entries of a ledger have no gaps.
+                    // Entry ids within a ledger have no gaps.
                     None => return Ok(Position { ledger: one.ledger, entry: left }),
                 }
             }
@@ -55,15 +56,15 @@ impl Topic {
         self.entry(position).await
     }
 
-    /// The `nth` entry, from 1 on, that a subscription has not acknowledged, or not all of.
+    /// Returns the `nth` entry, counted from 1, that a subscription has not fully acknowledged.
     ///
     /// # Errors
-    /// As [`entry`](Self::entry); and when there is no such subscription.
+    /// See [`entry`](Self::entry). Also fails if the subscription does not exist.
     pub async fn peek(&self, subscription: &str, nth: u64) -> Result<Placed, BrokerError> {
         let subscription = self.subscription(subscription)?;
         let peek = move |_: &Arc<Core>| {
             let missing = || {
-                let reason = format!("subscription {} has no {nth} entries to come", subscription.name);
+                let reason = format!("subscription {} has fewer than {nth} unacknowledged entries", subscription.name);
                 BrokerError::MessageNotFound(reason)
             };
             subscription.nth_open(nth)?.ok_or_else(missing)
@@ -71,16 +72,16 @@ impl Topic {
         self.core().blocking("reading", peek).await.map(|entry| (entry.position, entry.bytes))
     }
 
-    /// Where the last entry lies; `None` if there never was one.
+    /// Returns the position of the last entry, or `None` if nothing has ever been published.
     pub fn last(&self) -> Option<Position> {
         *self.core().last.borrow()
     }
 
-    /// Where the first entry lies that was published at or after this time, in milliseconds since 1970; behind the last
-    /// one, if none was.
+    /// Returns the position of the first entry published at or after `time`, in milliseconds since the Unix
+    /// epoch. If there is none, returns the position after the last entry.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn published_since(&self, time: u64) -> Result<Position, BrokerError> {
         let mark_delete = self.core().find(SeekTo::PublishTime(time)).await?;
         let first = move |core: &Arc<Core>| Ok(core.log.bounds(core.id)?.map(|(first, _)| first));
@@ -88,19 +89,19 @@ impl Topic {
         Ok(mark_delete.map_or(first, next))
     }
 
-    /// Bytes of the entries from this one on.
+    /// Returns the size in bytes of the entries from `position` onwards.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn bytes_from(&self, position: Position) -> Result<u64, BrokerError> {
         let count = move |core: &Arc<Core>| Ok(core.log.count_after(core.id, before(position))?.bytes);
         self.core().blocking("counting", count).await
     }
 
-    /// Moves a subscription, durably, and closes its consumers: their clients come again.
+    /// Durably moves a subscription's cursor and closes its consumers, whose clients then reconnect.
     ///
     /// # Errors
-    /// When there is no such subscription, or the store cannot read or write; nothing has changed then.
+    /// Fails without any change if the subscription does not exist or the store cannot be read or written.
     pub async fn seek(&self, subscription: &str, to: SeekTo) -> Result<(), BrokerError> {
         self.subscription(subscription)?.seek(to).await
     }

@@ -1,4 +1,4 @@
-//! A subscription: its cursor, its consumers, and how entries get from one to the others.
+//! Subscriptions: a cursor, its consumers, and the dispatch of entries to them.
 
 mod ahead;
 mod analysis;
@@ -69,27 +69,27 @@ use crate::stats::{ClientOrigin, SubscriptionStats};
 use crate::topic::{Core, Topic};
 use crate::viewing::Whose;
 
-/// How consumers share a subscription.
+/// The Pulsar subscription type, which determines how consumers share messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscriptionType {
-    /// One consumer; others are refused.
+    /// A single consumer. Others are rejected.
     Exclusive,
-    /// One consumer gets everything; when it goes, the next.
+    /// One active consumer receives all messages. When it disconnects, another takes over.
     Failover,
-    /// Entries go to the consumers in turn.
+    /// Entries are distributed round-robin.
     Shared,
-    /// Entries of one key go to one consumer, in order. The key is that of the entry: of a producer's batch whose
-    /// messages have several, Pulsar's clients name none.
+    /// Entries with the same key go to one consumer, in order. The key is that of the entry; Pulsar clients
+    /// set none on a batch whose messages have different keys.
     KeyShared,
 }
 
 impl SubscriptionType {
-    /// Whether consumers get entries side by side.
+    /// Returns whether several consumers receive entries concurrently.
     pub(crate) fn is_shared(self) -> bool {
         matches!(self, Self::Shared | Self::KeyShared)
     }
 
-    /// As Pulsar's statistics name it.
+    /// Returns the name used in Pulsar's statistics.
     fn as_str(self) -> &'static str {
         match self {
             Self::Exclusive => "Exclusive",
@@ -100,98 +100,106 @@ impl SubscriptionType {
     }
 }
 
-/// Where a new subscription begins.
+/// The initial position of a new subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With what is published from now on.
+    /// After the last entry.
     Latest,
-    /// With the first entry there is.
+    /// At the oldest stored entry.
     Earliest,
-    /// With this entry, or the next one there is. One beyond the last entry is as [`Latest`](Self::Latest).
+    /// At this entry, or the next existing one. A position after the last entry is treated as
+    /// [`Latest`](Self::Latest).
     At(Position),
-    /// With the first entry published at or after this time; see [`SeekTo::PublishTime`].
+    /// At the first entry published at or after this time. See [`SeekTo::PublishTime`].
     Since(u64),
 }
 
-/// Where a subscription is set to.
+/// The target of a seek.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeekTo {
-    /// Behind the last entry.
+    /// After the last entry.
     Latest,
-    /// To the first entry.
+    /// The oldest stored entry.
     Earliest,
-    /// To this entry: it is the next to be delivered. One beyond the last entry is as
+    /// This entry, which is delivered next. A position after the last entry is treated as
     /// [`Latest`](Self::Latest).
     Position(Position),
-    /// To this message of a batch, counted as its producer did. An index beyond the batch means the next entry.
+    /// This message of a batch, by the producer's batch index. An index past the end of the batch means the
+    /// next entry.
     Message(MessagePlace),
-    /// To the first entry published at or after this time, in milliseconds since 1970. Found by halving, as
-    /// Pulsar does: exact as long as the times do not go back from one entry to the next.
+    /// The first entry published at or after this time, in milliseconds since the Unix epoch. As in Pulsar,
+    /// it is found by binary search, which is exact if publish times never decrease.
     PublishTime(u64),
 }
 
-/// How a consumer subscribes.
+/// The parameters of a subscribe request.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// The subscription's name: not empty, at most [`MAX_SUBSCRIPTION_NAME_BYTES`].
+    /// The subscription name. It must have 1 to [`MAX_SUBSCRIPTION_NAME_BYTES`] bytes.
     pub subscription: String,
-    /// How it is shared.
+    /// The subscription type.
     pub kind: SubscriptionType,
-    /// Where it begins if it is new.
+    /// The initial position, if the subscription is new.
     pub start: Start,
-    /// Whether the subscription outlives its consumers, and the process.
+    /// Whether the subscription survives its consumers and a restart.
     pub durable: bool,
-    /// Whether the subscription may be made if it is not there.
+    /// Whether to create the subscription if it does not exist.
     pub create: bool,
-    /// The consumer's name, for statistics: at most [`MAX_CLIENT_NAME_BYTES`].
+    /// The consumer name, of at most [`MAX_CLIENT_NAME_BYTES`] bytes.
     pub consumer_name: String,
-    /// What the client says of itself: as much as a topic may have of properties.
+    /// Metadata supplied by the client, with the same limits as topic properties.
     pub metadata: BTreeMap<String, String>,
-    /// What is said of the subscription if it is new: as much again. Of one that is there it says nothing.
+    /// Properties for a new subscription, with the same limits as topic properties. Ignored if the
+    /// subscription exists.
     pub subscription_properties: BTreeMap<String, String>,
-    /// It takes messages of any schema, also of one that the topic gets later.
+    /// Whether the consumer accepts any schema, including schemas registered later.
     pub any_schema: bool,
-    /// The lower, the better: who gets everything on a failover subscription, and who is served first on a shared one.
+    /// The priority level; lower values take precedence. It selects the active consumer of a Failover
+    /// subscription, and the consumers served first on a Shared one.
     pub priority: i32,
-    /// The hashes of keys that it wants on a key-shared subscription: at least one range, none of them another's.
-    /// `None`: the broker shares the keys. On an exclusive subscription that is not durable, other keys are skipped.
+    /// The key hash ranges that the consumer claims on a Key_Shared subscription. There must be at least one,
+    /// and none may overlap another consumer's. With `None`, the broker assigns keys. On a non-durable
+    /// Exclusive subscription, entries with other keys are skipped.
     pub key_ranges: Option<KeyRanges>,
-    /// See [`Delivery::consumer_epoch`]; `None` if its client counts none.
+    /// See [`Delivery::consumer_epoch`]. `None` if the client does not use epochs.
     pub consumer_epoch: Option<u64>,
-    /// How it receives filtered batches.
+    /// The form in which the consumer receives filtered batches.
     pub partial_batches: PartialBatches,
-    /// It is a reader whose client never acknowledges masked batches: they count as done some time after they are sent.
+    /// Whether this is a reader whose client never acknowledges masked batches. Such batches are completed
+    /// some time after they are sent.
     pub leaves_batches_open: bool,
-    /// Its client, for statistics.
+    /// The client's address and version, for statistics.
     pub origin: ClientOrigin,
-    /// The share of its connection ([`Broker::share`](crate::Broker::share)).
+    /// The delivery budget of the consumer's connection
+    /// ([`Broker::connection_budget`](crate::Broker::connection_budget)).
     pub share: Share,
 }
 
-/// The first and the last entry of a topic, as a consumer sees it.
+/// The first and last entries of a topic, as seen by a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ends {
-    /// Where the first one lies.
+    /// Position of the first entry.
     pub first: Position,
-    /// The last one of which it gets something; `None` if there is none since the subscription began.
+    /// The last entry from which the consumer receives a message, or `None` if there has been none since the
+    /// subscription began.
     pub last: Option<Last>,
 }
 
-/// The last entry of a topic, as a consumer sees it.
+/// The last entry of a topic, as seen by a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Last {
-    /// Where it lies.
+    /// The entry's position.
     pub position: Position,
-    /// One more than the batch index of the last message that the consumer gets of it.
+    /// One more than the batch index of the last message that the consumer receives from the entry.
     pub messages: u32,
-    /// Its bytes, as stored.
+    /// The entry's stored bytes.
     pub entry: Bytes,
 }
 
-/// The longest name of a subscription.
+/// Maximum length of a subscription name.
 pub const MAX_SUBSCRIPTION_NAME_BYTES: usize = 4096;
 
-/// The longest name of a producer or consumer.
+/// Maximum length of a producer or consumer name.
 pub const MAX_CLIENT_NAME_BYTES: usize = 4096;
 
 /// One subscription of a loaded topic.
@@ -199,36 +207,36 @@ pub(crate) struct Subscription {
     pub(crate) topic: Arc<Core>,
     pub(crate) name: String,
     pub(crate) durable: bool,
-    /// The [`Consumer`]s that are not dropped, closed ones included. Grows under the topic's lock only.
+    /// Number of live [`Consumer`] handles, including closed ones. Incremented only under the topic's lock.
     handles: AtomicUsize,
-    /// Held for moments only. The budget's lock is taken under it, and no other.
+    /// Held briefly. Only the delivery budget's lock may be taken under it.
     pub(crate) window: Mutex<Window>,
-    /// Held for moments.
+    /// Held briefly.
     properties: Mutex<Arc<Properties>>,
-    /// First entries of messages that have not come as a whole, and since when they are waited for. Held for moments.
+    /// First chunks of incomplete messages, each with the time at which the wait began. Held briefly.
     awaited: Mutex<BTreeMap<Position, std::time::Instant>>,
-    /// What comes, if the topic is not persistent.
+    /// The queued entries, if the topic is non-persistent.
     inbox: Option<Arc<Inbox>>,
-    /// Held for a look-up in the table of bindings.
+    /// Held during a lookup in the binding table.
     covering: Mutex<Covering>,
-    /// What filters decided lately; made when the first one has.
+    /// Recent filter decisions. Created at the first evaluation.
     decided: OnceLock<Arc<Book>>,
-    /// Tells the dispatching task that there may be something to do.
+    /// Wakes the dispatcher task.
     wake: Arc<Notify>,
-    /// Tells who waits for the end of what is judged that more has been, or that nobody takes more.
+    /// Notified when evaluation has advanced or no consumer can accept more.
     judged: Notify,
-    /// Tells the writing task that the cursor has changed.
+    /// Wakes the cursor writer task.
     dirty: Notify,
     written: watch::Sender<Written>,
-    /// Ends both tasks.
+    /// Stops the dispatcher and the cursor writer.
     stop: CancellationToken,
-    /// Whether the cursor is gone. Held while the cursor is written or deleted, on a blocking thread; the
-    /// window's lock is taken under it.
+    /// Whether the cursor has been deleted. Held on a blocking thread while the cursor is written or deleted.
+    /// The `state` lock is taken under it.
     deleted: Mutex<bool>,
 }
 
 impl Subscription {
-    /// One that was there before, as its cursor says, with the places of what is set aside for it.
+    /// Restores a subscription from its stored cursor. `rows` are the positions of its quarantined messages.
     pub(crate) fn resume(
         topic: &Arc<Core>,
         name: &str,
@@ -238,7 +246,8 @@ impl Subscription {
     ) -> Arc<Self> {
         let last = *topic.last.borrow();
         if cursor.mark_delete >= last {
-            // What they may have kept back is done; once they are gone, too, that is over.
+            // Without a backlog, no message is held back any more. If the binding is gone too, drop the
+            // filter state entirely.
             let filtered =
                 cursor.filtered.filter(|_| topic.engine.bindings.chain(&topic.name, name).is_some());
             cursor.filtered =
@@ -248,7 +257,7 @@ impl Subscription {
         Self::start(topic, name, (true, properties), cursor, rows, before, Began::Before)
     }
 
-    /// One that has just been made.
+    /// Starts a newly created subscription.
     pub(crate) fn begin(
         topic: &Arc<Core>,
         name: &str,
@@ -260,7 +269,7 @@ impl Subscription {
         Self::start(topic, name, (durable, properties), cursor, rows, before, Began::Here)
     }
 
-    /// Starts its tasks.
+    /// Builds the subscription and spawns its tasks.
     fn start(
         topic: &Arc<Core>,
         name: &str,
@@ -270,14 +279,15 @@ impl Subscription {
         before: SentBefore,
         began: Began,
     ) -> Arc<Self> {
-        /// All rows of a subscription may be removed by one write, of which the store holds the keys.
+        /// Limit for the keys of a subscription's quarantine rows. One write may delete all rows, and the
+        /// store holds its keys in memory.
         const MAX_ROW_KEY_BYTES: usize = 64 << 20;
         let options = &topic.engine.options;
         let limits = Limits {
             withhold_first_pause: options.withhold_first_pause,
             withhold_longest_pause: options.withhold_longest_pause,
             max_withheld: options.max_withheld,
-            // One that goes with its consumers has nothing in which a row could be kept.
+            // A non-durable subscription cannot persist quarantine rows.
             quarantine_after: if durable { options.quarantine_after } else { 0 },
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
             max_read_entries: MAX_READ_ENTRIES,
@@ -314,20 +324,21 @@ impl Subscription {
         subscription
     }
 
-    /// Adds a consumer. To be called under the topic's lock.
+    /// Adds a consumer. The caller must hold the topic's lock.
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
         topic: &Arc<Topic>,
         options: ConsumerOptions,
     ) -> Result<(Consumer, Deliveries), BrokerError> {
-        /// Each costs some hundred bytes and its queue.
+        /// Each consumer costs a few hundred bytes plus its queue.
         const MAX_CONSUMERS: usize = 10_000;
         let mut window = self.window.lock();
         if self.durable != options.durable {
             let (is, other) =
                 if self.durable { ("durable", "non-durable") } else { ("non-durable", "durable") };
             return Err(BrokerError::NotAllowed(format!(
-                "a {is} subscription named {} already exists; give the {other} one another name",
+                "a {is} subscription named {} already exists; use a different name for the {other} \
+                     one",
                 self.name
             )));
         }
@@ -344,7 +355,7 @@ impl Subscription {
                 return Err(BrokerError::ConsumerBusy("Subscription is of different type".to_owned()));
             }
             _ if window.seats.len() >= MAX_CONSUMERS => {
-                let reason = format!("subscription {} has {MAX_CONSUMERS} consumers already", self.name);
+                let reason = format!("subscription {} has reached the limit of {MAX_CONSUMERS} consumers", self.name);
                 return Err(BrokerError::TooMany(reason));
             }
             Some(_) => {}
@@ -357,7 +368,7 @@ impl Subscription {
         let active = seat.active.subscribe();
         let id = window.sit(seat);
         drop(window);
-        // Another one may get everything now, and have permits.
+        // The active consumer may have changed to one that already has permits.
         self.wake.notify_one();
         self.handles.fetch_add(1, Ordering::AcqRel);
         let consumer =
@@ -365,7 +376,7 @@ impl Subscription {
         Ok((consumer, Deliveries { subscription: Arc::clone(self), id, wake, active }))
     }
 
-    /// Acknowledges in memory; gives back the cursor's version that holds it.
+    /// Applies acknowledgements in memory and returns the cursor version that includes them.
     fn acknowledge(&self, seat: u64, kind: AckKind, acks: &[Ack]) -> Result<u64, BrokerError> {
         let mut window = self.window.lock();
         window.acknowledge(seat, kind, acks).map_err(|window::Closed| {
@@ -378,13 +389,13 @@ impl Subscription {
         Ok(version)
     }
 
-    /// It, as filters may know it.
+    /// Returns the context of this subscription that is visible to filters.
     pub(crate) fn whose(&self) -> Whose {
         let (topic, subscription) = (Arc::clone(&self.topic), Some(self.name.as_str().into()));
         Whose { topic, subscription, properties: self.properties() }
     }
 
-    /// Writes down what filters decided, for who asks.
+    /// Records filter decisions in the decision log and sends them to open traces.
     pub(crate) fn decided(&self, pages: Vec<Page>) {
         if !pages.is_empty() {
             let decisions = &self.topic.engine.decisions;
@@ -393,7 +404,7 @@ impl Subscription {
         }
     }
 
-    /// Moves the cursor, durably, and closes all consumers.
+    /// Moves the cursor durably and closes all consumers.
     pub(crate) async fn seek(self: &Arc<Self>, to: SeekTo) -> Result<(), BrokerError> {
         let target = self.target(to).await?;
         if self.durable {
@@ -415,40 +426,42 @@ impl Subscription {
         })
     }
 
-    /// Whether any [`Consumer`] of it is left.
+    /// Returns whether any [`Consumer`] handle is still alive.
     pub(crate) fn has_handles(&self) -> bool {
         self.handles.load(Ordering::Acquire) > 0
     }
 
-    /// Who has it open, beside one.
+    /// Returns the number of connected consumers other than `excluded`.
     pub(crate) fn consumers_beside(&self, one: Option<u64>) -> usize {
         self.window.lock().seats.keys().filter(|id| Some(**id) != one).count()
     }
 
-    /// Whether a consumer has come who takes what he knows alone.
+    /// Returns whether a connected consumer does not accept arbitrary schemas.
     pub(crate) fn has_consumer_without_schema(&self) -> bool {
         self.window.lock().seats.values().any(|seat| !seat.any_schema)
     }
 
-    /// Acknowledges everything up to here, whoever has it. Blocks on the disk.
+    /// Expires all messages up to and including `up_to`, even if they are dispatched. Blocks on disk I/O.
     pub(crate) fn expire(&self, up_to: Position) -> Result<(), BrokerError> {
         let count = |after| self.topic.log.estimate_after(self.topic.id, after);
         let frontier = self.window.lock().stats().frontier;
-        // What is read meanwhile is counted twice at worst: it is a statistic, for which no object store is waited for.
+        // An estimate avoids waiting for the object store. At worst, entries that are read concurrently count
+        // twice in this statistic.
         let unread = match frontier < Some(up_to) {
             true => count(frontier)?.messages.saturating_sub(count(Some(up_to))?.messages),
             false => 0,
         };
         let expired = self.window.lock().expire(up_to, unread);
         if expired > 0 {
-            tracing::debug!(topic = %self.topic.name, subscription = self.name, expired, "messages have expired");
+            tracing::debug!(topic = %self.topic.name, subscription = self.name, expired, "expired messages");
             self.dirty.notify_one();
             self.wake.notify_one();
         }
         Ok(())
     }
 
-    /// Acknowledges the next entries that are open, so many or all there are, whoever has them. Blocks on the disk.
+    /// Acknowledges up to `entries` of the oldest unacknowledged entries, even if they are dispatched. Blocks
+    /// on disk I/O.
     pub(crate) fn skip(&self, entries: u64) -> Result<(), BrokerError> {
         let last = *self.topic.last.borrow();
         let nth = if entries == 0 { return Ok(()) } else { self.nth_open(entries)? };
@@ -458,23 +471,23 @@ impl Subscription {
         Ok(())
     }
 
-    /// Acknowledges everything up to here, whoever has it.
+    /// Acknowledges all messages up to and including `up_to`, even if they are dispatched.
     pub(crate) fn finish_up_to(&self, up_to: Position) {
-        // How many were not read yet is of interest to nobody.
+        // The unread count only affects the return value, which is not used.
         self.window.lock().finish_up_to(up_to, 0);
         self.dirty.notify_one();
         self.wake.notify_one();
     }
 
-    /// Closes its consumers and ends its tasks; what the cursor knows is still written, if it is durable.
+    /// Closes the consumers and stops the tasks. A durable cursor is written once more.
     pub(crate) fn stop(&self) {
-        // Who writes the cursor for the last time finds them gone.
+        // Cancel under the lock, so that the final cursor write sees no consumers.
         let mut window = self.window.lock();
         self.stop.cancel();
         window.clear_seats();
     }
 
-    /// Deletes its cursor. Blocks on the disk.
+    /// Deletes the cursor and the properties. Blocks on disk I/O.
     pub(crate) fn delete_cursor(&self) -> Result<(), BrokerError> {
         let mut deleted = self.deleted.lock();
         if self.durable && !*deleted {
@@ -486,41 +499,42 @@ impl Subscription {
         Ok(())
     }
 
-    /// Resolves when what its cursor knows by now has been written, or could not be.
+    /// Resolves when the cursor's current state has been written, or the write has failed.
     pub(crate) async fn until_written(self: &Arc<Self>) {
         if self.durable {
             let version = self.window.lock().version();
             self.dirty.notify_one();
-            // A failure is told by who writes it.
+            // The writer task logs failures.
             drop(cursor::written(Arc::clone(self), version).await);
         }
     }
 
-    /// Waits until the cursor of a subscription that was stopped has been written for the last time, or could
-    /// not be. To be called on a blocking thread of the runtime.
+    /// Blocks until the final cursor write of a stopped subscription has finished or failed. Must be called
+    /// on a blocking thread of the runtime.
     pub(crate) fn wait_until_written(&self) {
         if self.durable {
             tokio::runtime::Handle::current().block_on(cursor::ended(self));
         }
     }
 
-    /// No cursor is written any more. Blocks while one is.
+    /// Prevents further cursor writes. Blocks while one is in progress.
     pub(crate) fn forget_cursor(&self) {
         *self.deleted.lock() = true;
     }
 
-    /// Messages that were sent to its consumers, and their bytes.
+    /// Returns the numbers of messages and bytes dispatched.
     pub(crate) fn sent(&self) -> (u64, u64) {
         let window = self.window.lock();
         (window.outgoing.messages, window.outgoing.bytes)
     }
 
-    /// What comes, if the topic is not persistent.
+    /// Returns the inbox, if the topic is non-persistent.
     pub(crate) fn inbox(&self) -> Option<&Inbox> {
         self.inbox.as_deref()
     }
 
-    /// Entries from a position on, wherever the topic has them: [lent](EntryLog::lend). Blocks on the disk.
+    /// Reads entries starting at `from`, from the inbox or the store. Their bytes are
+    /// [borrowed](EntryLog::lend). Blocks on disk I/O.
     fn read(&self, from: Position, entries: usize, bytes: usize) -> Result<Vec<StoredEntry>, BrokerError> {
         if let Some(inbox) = self.inbox() {
             return Ok(inbox.read(from, entries, bytes));
@@ -534,12 +548,12 @@ impl Subscription {
         Ok(self.topic.log.search(self.topic.id, from, search)?.entries)
     }
 
-    /// What waits here at this moment.
+    /// Returns the subscription's current totals.
     pub(crate) fn figures(&self) -> SubscriptionFigures {
         self.looked_at().figures()
     }
 
-    /// What it tells of itself. Blocks on the disk.
+    /// Returns the subscription's statistics. Blocks on disk I/O.
     pub(crate) fn stats(&self) -> Result<SubscriptionStats, BrokerError> {
         let (window, mut stats) = {
             let window = self.looked_at();

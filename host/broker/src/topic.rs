@@ -1,4 +1,4 @@
-//! A topic: its producers, its entries, its subscriptions.
+//! Topics: their producers, entries and subscriptions.
 
 mod deduplication;
 mod engine;
@@ -36,39 +36,39 @@ use producers::Producers;
 pub(crate) use producers::forget as forget_producers;
 pub use producers::{AccessMode, Admitted, ProducerOptions, Queued};
 
-/// The most producers of one topic; each costs some hundred bytes.
+/// Maximum number of producers per topic. Each costs a few hundred bytes.
 const MAX_PRODUCERS: usize = 100_000;
 
-/// The most subscriptions of one topic; each costs a cursor on disk and two tasks.
+/// Maximum number of subscriptions per topic. Each costs a cursor on disk and two tasks.
 const MAX_SUBSCRIPTIONS: usize = 10_000;
 
-/// One topic, or one partition of a partitioned one, that can be written to and read from.
+/// A loaded non-partitioned topic, or one partition.
 ///
-/// At a hundred times the subscriptions, each append wakes a hundred times as many tasks.
+/// Each append wakes one task per subscription.
 pub struct Topic {
     core: Arc<Core>,
-    /// Lock order: `changing`, `state`, a subscription's window.
+    /// Serializes the creation and deletion of subscriptions, so that a new cursor cannot be overwritten or
+    /// deleted by a concurrent call. Held across disk I/O, on blocking threads.
     ///
-    /// Held on blocking threads, across the disk: one makes or deletes a subscription at a time, so that
-    /// no cursor is written over or deleted that another has just made.
+    /// Lock order: `change_lock`, `state`, then a subscription's dispatch state.
     changing: Mutex<()>,
-    /// Held for moments.
+    /// Held briefly.
     state: Mutex<State>,
     offloading: Arc<Offloading>,
-    /// Whether anybody has asked for it since it was loaded.
+    /// Whether a client has requested the topic since it was loaded.
     is_wanted: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
-    /// Set when the topic is being deleted, or the broker drains: nobody comes in.
+    /// Set when the topic is being deleted or unloaded. New producers and consumers are then rejected.
     closed: bool,
     producers: Producers,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
 }
 
 impl Topic {
-    /// Loads a topic with its subscriptions. Blocks on the disk; needs a tokio runtime around it.
+    /// Loads a topic with its subscriptions. Blocks on disk I/O and requires a tokio runtime.
     pub(crate) fn load(
         engine: &Arc<Engine>,
         name: &TopicName,
@@ -104,7 +104,7 @@ impl Topic {
         });
         core.deduplicate()?;
         if !core.sequences.is_on() {
-            // It may have been turned off while the topic was not loaded.
+            // Deduplication may have been disabled while the topic was not loaded.
             deduplication::forget(&engine.records, id)?;
         }
         let mut state = State::default();
@@ -125,13 +125,14 @@ impl Topic {
         Ok(Arc::new(Self { core, changing, state, offloading, is_wanted }))
     }
 
-    /// For somebody who has asked for it: it stays loaded. To be called while it cannot be let go.
+    /// Marks the topic as requested by a client, so that it stays loaded. The caller must hold a lock that
+    /// prevents unloading.
     pub(crate) fn wanted(self: &Arc<Self>) -> Arc<Self> {
         self.is_wanted.store(true, Ordering::Relaxed);
         Arc::clone(self)
     }
 
-    /// Whether anybody has asked for it since it was loaded.
+    /// Returns whether a client has requested the topic since it was loaded.
     pub(crate) fn is_wanted(&self) -> bool {
         self.is_wanted.load(Ordering::Relaxed)
     }
@@ -140,21 +141,22 @@ impl Topic {
         &self.core
     }
 
-    /// Whether its messages are stored. If not, a subscription lasts as long as its consumers.
+    /// Returns whether messages are stored. The subscriptions of a non-persistent topic last only as long as
+    /// their consumers.
     pub fn is_persistent(&self) -> bool {
         self.core.passing.is_none()
     }
 
-    /// Its full name, partition and all.
+    /// Returns the full topic name, including any partition suffix.
     pub fn name(&self) -> &TopicName {
         &self.core.name
     }
 
-    /// Its stored messages, from there on and up to the last one of now, to be looked at only; `subscription` is
-    /// what they are named with.
+    /// Starts a read-only replay of the stored messages from `from` up to the current last entry. Filters see
+    /// `subscription` as the subscription name.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn replay(&self, subscription: Option<String>, from: SeekTo) -> Result<Replay, BrokerError> {
         let known = subscription.as_deref().and_then(|name| self.subscription(name).ok());
         let nobody = || Whose {
@@ -171,26 +173,26 @@ impl Topic {
         known.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()))
     }
 
-    /// Names of its subscriptions, sorted.
+    /// Returns the subscription names, sorted.
     pub fn subscriptions(&self) -> Vec<String> {
         self.state.lock().subscriptions.keys().cloned().collect()
     }
 
-    /// Connected producers and consumers.
+    /// Returns the numbers of connected producers and consumers.
     pub(crate) fn users(&self) -> (usize, usize) {
         let state = self.state.lock();
         let consumers = state.subscriptions.values().map(|one| one.consumers_beside(None)).sum();
         (state.producers.there.len() + state.producers.waiting(), consumers)
     }
 
-    /// Whether somebody produces, or consumes what he knows alone.
+    /// Returns whether there is a producer, or a consumer that does not accept arbitrary schemas.
     pub(crate) fn is_used_without_schema(&self) -> bool {
         let state = self.state.lock();
         !state.producers.there.is_empty()
             || state.subscriptions.values().any(|one| one.has_consumer_without_schema())
     }
 
-    /// Adds what it has at this moment.
+    /// Adds the topic's current totals to `metrics`.
     pub(crate) fn add_to(&self, figures: &mut Figures) {
         let subscriptions: Vec<Arc<Subscription>> = {
             let state = self.state.lock();
@@ -202,7 +204,7 @@ impl Topic {
         }
     }
 
-    /// What filters have said at its subscriptions, where they have.
+    /// Returns the filter statistics of the subscriptions that have evaluated messages.
     pub(crate) fn filtered(&self) -> Vec<Filtered> {
         let subscriptions: Vec<_> = self.state.lock().subscriptions.values().cloned().collect();
         let of = |one: Arc<Subscription>| {
@@ -212,7 +214,7 @@ impl Topic {
         subscriptions.into_iter().filter_map(of).collect()
     }
 
-    /// Lets nobody in, and closes whoever is in; `end` says why.
+    /// Closes all producers and consumers and rejects new ones. `end` gives the reason.
     pub(crate) fn close(&self, end: End) -> Vec<Arc<Subscription>> {
         self.core.end.send_replace(end);
         let subscriptions = {
@@ -228,13 +230,13 @@ impl Topic {
         subscriptions
     }
 
-    /// Closes it, to be loaded anew. What is being changed of its subscriptions is at its end then.
+    /// Closes the topic for a later reload, after any subscription change in progress has finished.
     pub(crate) fn unload(&self) -> Vec<Arc<Subscription>> {
         let _one_at_a_time = self.changing.lock();
         self.close(End::Unloaded)
     }
 
-    /// Looks at how much goes in and out, so long after the last look.
+    /// Samples the publish and dispatch rates. `elapsed` is the time since the previous sample.
     pub(crate) fn look_at_pace(&self, after: Duration) {
         let subscriptions: Vec<_> = {
             let state = self.state.lock();
@@ -248,10 +250,10 @@ impl Topic {
         subscriptions.iter().for_each(|subscription| subscription.window.lock().look_at_pace(after));
     }
 
-    /// What it tells of itself. Counts the backlog in the store: a few reads a subscription.
+    /// Returns the topic's statistics. Counting the backlog costs a few store reads per subscription.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn stats(&self) -> Result<TopicStats, BrokerError> {
         let (publishers, waiting_publishers, topic_epoch, subscriptions, out_before) = {
             let state = self.state.lock();
@@ -322,10 +324,11 @@ impl Topic {
         self.core.blocking("counting", count).await
     }
 
-    /// Adds to its statistics how old each backlog is. This reads one entry for each subscription, which may be offloaded.
+    /// Adds the age of each backlog to `stats`. This reads one entry per subscription, possibly from the
+    /// object store.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn add_backlog_times(&self, mut stats: TopicStats) -> Result<TopicStats, BrokerError> {
         let subscriptions = self.state.lock().subscriptions.clone();
         let read = move |core: &Arc<Core>| {
@@ -356,7 +359,7 @@ impl State {
             return Err(BrokerError::AlreadyExists(format!("subscription {subscription}")));
         }
         if self.subscriptions.len() >= MAX_SUBSCRIPTIONS {
-            let reason = format!("topic {topic} has {MAX_SUBSCRIPTIONS} subscriptions already");
+            let reason = format!("topic {topic} has reached the limit of {MAX_SUBSCRIPTIONS} subscriptions");
             return Err(BrokerError::TooMany(reason));
         }
         Ok(())
@@ -366,7 +369,7 @@ impl State {
 fn check_client(whose: &str, name: &str, metadata: &BTreeMap<String, String>) -> Result<(), BrokerError> {
     if name.len() > MAX_CLIENT_NAME_BYTES {
         return Err(BrokerError::Invalid(format!(
-            "a {whose}'s name has at most {MAX_CLIENT_NAME_BYTES} bytes, this one has {}",
+            "a {whose} name must be at most {MAX_CLIENT_NAME_BYTES} bytes long, but is {}",
             name.len()
         )));
     }

@@ -1,51 +1,52 @@
-//! Failures that come again and again: told when they begin and when they are over, and once a minute between.
+//! Rate-limited logging of recurring failures: when they start, once a minute while they last, and when they
+//! end.
 //!
-//! A full disk fails every write of every cursor, twice a second. Who reads the log wants to know since when, and
-//! whether it is over.
+//! A full disk fails every write of every cursor, twice a second. An operator needs to know when that started
+//! and whether it is over.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How often failures are told that go on.
+/// Interval between reports of an ongoing failure.
 const BETWEEN: Duration = Duration::from_secs(60);
 
-/// One kind of trouble, which many may have at once.
+/// One kind of recurring failure, which can affect many sources at once.
 #[derive(Default)]
 pub(crate) struct Trouble(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// How many have it now.
+    /// The number of sources that are currently failing.
     troubled: usize,
-    /// Failures since the first of them began.
+    /// Failures since the first source started failing.
     failures: u64,
     told: Option<Instant>,
 }
 
-/// One who may have that trouble. What it had ends with it.
+/// One source of a [`RecurringFailure`]. Dropping it ends its failing state.
 pub(crate) struct Troubled {
     trouble: Arc<Trouble>,
     now: bool,
 }
 
-/// How things stand, when that is to be told.
+/// The data for a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// How many have the trouble, or had it last.
+    /// The number of sources that are failing, or were the last to fail.
     pub troubled: usize,
-    /// How often it has failed since it began.
+    /// Failures since the first source started failing.
     pub failures: u64,
 }
 
 impl Troubled {
-    /// One who has none.
+    /// Creates a source that is not failing.
     pub(crate) fn new(trouble: &Arc<Trouble>) -> Self {
         Self { trouble: Arc::clone(trouble), now: false }
     }
 
-    /// It failed. Gives back how things stand if that is to be told.
+    /// Records a failure. Returns a report if one should be logged.
     pub(crate) fn failed(&mut self, now: Instant) -> Option<Standing> {
         let mut state = self.trouble.0.lock();
         state.troubled += usize::from(!std::mem::replace(&mut self.now, true));
@@ -57,7 +58,7 @@ impl Troubled {
         Some(Standing { troubled: state.troubled, failures: state.failures })
     }
 
-    /// It worked. Gives back how things stood if the trouble is over with that, for everybody.
+    /// Records a success. Returns a report if this was the last failing source.
     pub(crate) fn worked(&mut self) -> Option<Standing> {
         if !std::mem::replace(&mut self.now, false) {
             return None;
@@ -74,7 +75,7 @@ impl Troubled {
 
 impl Drop for Troubled {
     fn drop(&mut self) {
-        // Nobody can say that it works again.
+        // A dropped source has not recovered, so nothing is logged.
         let _untold = self.worked();
     }
 }
@@ -84,10 +85,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_told_when_it_begins_once_a_minute_and_when_it_is_over_for_all() {
+    fn reports_start_once_a_minute_and_recovery_of_all_sources() {
         let (trouble, began) = (Arc::new(Trouble::default()), Instant::now());
         let (mut one, mut other) = (Troubled::new(&trouble), Troubled::new(&trouble));
-        assert_eq!(one.worked(), None, "there was none");
+        assert_eq!(one.worked(), None, "nothing has failed");
         let told = |troubled, failures| Some(Standing { troubled, failures });
         assert_eq!(one.failed(began), told(1, 1));
         for n in 1..120 {
@@ -95,11 +96,11 @@ mod tests {
         }
         assert_eq!(one.failed(began + BETWEEN), told(2, 121));
         assert_eq!(one.failed(began + BETWEEN), None);
-        assert_eq!(one.worked(), None, "the other one has it still");
+        assert_eq!(one.worked(), None, "the other source is still failing");
         assert_eq!(one.worked(), None);
         assert_eq!(other.worked(), told(1, 122));
-        assert_eq!(other.failed(began + BETWEEN), told(1, 1), "it begins anew");
+        assert_eq!(other.failed(began + BETWEEN), told(1, 1), "a new failure is reported again");
         drop(other);
-        assert_eq!(one.failed(began + BETWEEN), told(1, 1), "what one had ends with it");
+        assert_eq!(one.failed(began + BETWEEN), told(1, 1), "a dropped source no longer counts");
     }
 }

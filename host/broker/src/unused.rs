@@ -1,5 +1,5 @@
-//! Non-persistent topics that came into being because somebody used them go when nobody does any more: they hold
-//! nothing that could be lost, and clients make names for them by the thousand (one for each answer, say).
+//! Deletion of inactive auto-created non-persistent topics. They hold no data that could be lost, and clients
+//! may create thousands of them, such as one per reply.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -8,10 +8,12 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use weir_filter::TopicName;
 
-/// Between two looks. What is unused at both goes. Pulsar: `brokerDeleteInactiveTopicsFrequencySeconds`.
+/// Interval between checks. A topic that is inactive at two consecutive checks is deleted. Pulsar:
+/// `brokerDeleteInactiveTopicsFrequencySeconds`.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Has `forget` look, which is given what was unused the last time, until `stop`. Ends when what it asks is gone.
+/// Periodically calls `delete_inactive` with the topics that were inactive at the previous check. Ends when
+/// `stop` is cancelled or the broker is dropped.
 pub(crate) async fn look_after<T: Send + Sync + 'static>(
     of: Weak<T>,
     forget: fn(&T, &mut BTreeSet<TopicName>),
@@ -31,7 +33,7 @@ pub(crate) async fn look_after<T: Send + Sync + 'static>(
         unused = match tokio::task::spawn_blocking(work).await {
             Ok(unused) => unused,
             Err(error) => {
-                tracing::error!(%error, "looking for unused topics failed; trying again later");
+                tracing::error!(%error, "inactive topic check failed; will retry");
                 BTreeSet::new()
             }
         };

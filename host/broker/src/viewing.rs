@@ -1,4 +1,5 @@
-//! Entries whose messages can be viewed at any time: for candidates that judge beside, and for replays.
+//! Message sources for evaluation outside dispatch: batches for shadow-mode candidates, and replays of stored
+//! messages.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,29 +16,29 @@ use crate::subscription::{
 };
 use crate::topic::Core;
 
-/// What one read of a replay takes, at most: entries …
+/// Maximum entries per replay read.
 const REPLAY_ENTRIES: usize = 64;
 
-/// … bytes, after the first entry …
+/// Maximum stored bytes per replay read, except that the first entry is always returned.
 const REPLAY_BYTES: usize = 256 * 1024;
 
-/// … messages, after the first entry …
+/// Message count at which a replay batch ends.
 const REPLAY_MESSAGES: usize = 1024;
 
-/// … and bytes unpacked.
+/// Decompressed size at which a replay batch ends.
 const REPLAY_UNPACKED: usize = 8 * 1024 * 1024;
 
-/// For which subscription messages are judged, as filters may know it.
+/// The subscription for which messages are evaluated, as filters see it.
 #[derive(Clone)]
 pub(crate) struct Whose {
     pub topic: Arc<Core>,
-    /// None where somebody asks what a filter would say, and names none.
+    /// `None` for a replay that names no subscription.
     pub subscription: Option<Arc<str>>,
     pub properties: Arc<Properties>,
 }
 
 impl Whose {
-    /// Appends the messages of an entry.
+    /// Appends the messages of an entry to a view.
     pub(crate) fn view<'a>(
         &'a self,
         opened: &'a dyn OpenedEntry,
@@ -49,7 +50,7 @@ impl Whose {
         self.offer(first..messages.len(), offered, messages);
     }
 
-    /// Says of some rows of a view to whom they are offered.
+    /// Fills in the subscription and the target consumer for some rows of a view.
     pub(crate) fn offer<'a>(&'a self, rows: Range<usize>, offered: &'a Offered, messages: &mut Messages<'a>) {
         messages.fill_offer(
             rows,
@@ -63,34 +64,34 @@ impl Whose {
     }
 }
 
-/// An entry of a batch that was judged, as it was judged.
+/// An entry in the form in which it was evaluated.
 pub(crate) struct Seen {
     pub position: Position,
     pub offered: Offered,
-    /// What was judged with it.
+    /// The following chunks that were evaluated with it.
     pub rest: Rest,
-    /// Cut to the messages that were judged.
+    /// The entry, reduced to the evaluated messages.
     pub bytes: Bytes,
     pub shape: Indexes,
-    /// How many messages it has, so cut.
+    /// The number of messages in `bytes`.
     pub messages: u32,
     pub is_batch: bool,
 }
 
-/// What the filters of a batch said that have a candidate, and its entries.
+/// An evaluated batch, with the verdicts of those filters that have a shadow-mode candidate.
 pub(crate) struct Offer {
     pub asked: Vec<Asked>,
     pub entries: Vec<Seen>,
 }
 
-/// A batch that was judged for a subscription.
+/// The entries of a batch that was evaluated for a subscription.
 struct Judged {
     whose: Whose,
     entries: Vec<Seen>,
 }
 
 impl Offer {
-    /// Hands the batch to the candidates, and waits for none of them.
+    /// Submits the batch to the candidates without waiting for them.
     pub(crate) fn make(self, whose: Whose) {
         let judged: Arc<dyn Viewable + Send + Sync> = Arc::new(Judged { whose, entries: self.entries });
         self.asked.into_iter().for_each(|asked| asked.offer(&judged));
@@ -126,8 +127,7 @@ impl Viewable for Judged {
     }
 }
 
-/// The messages of a topic that were stored before this was made, from some position on: to be looked at, and
-/// nothing else.
+/// A read-only pass over the messages that a topic had stored when the replay began.
 pub struct Replay {
     whose: Whose,
     next: Position,
@@ -135,11 +135,11 @@ pub struct Replay {
     unreadable: u64,
 }
 
-/// Some messages of a [`Replay`], opened.
+/// A batch of decoded messages from a [`Replay`].
 pub struct Replayed {
     whose: Whose,
     entries: Vec<(Position, Box<dyn OpenedEntry>)>,
-    /// When reading them began.
+    /// The time at which the read started.
     pub began: Instant,
 }
 
@@ -150,10 +150,10 @@ impl Replay {
         Ok(Self { whose, next, last, unreadable: 0 })
     }
 
-    /// The next messages; `None` at the end. Blocks on the disk.
+    /// Reads the next batch, or returns `None` at the end. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the store cannot be read.
     pub fn read(&mut self) -> Result<Option<Replayed>, BrokerError> {
         let began = Instant::now();
         let topic = &self.whose.topic;
@@ -173,7 +173,7 @@ impl Replay {
                 self.next = next(entry.position);
                 let decoder = &*topic.engine.decoder;
                 let rest = match decoder.head(&entry.bytes).piece {
-                    // It was judged with the first one, or that lies before the beginning.
+                    // This chunk was evaluated with its first chunk, or the first chunk precedes the replay.
                     Some(piece) if !piece.is_first => continue,
                     Some(piece) if !piece.is_last => {
                         let read =
@@ -195,14 +195,14 @@ impl Replay {
         Ok((!entries.is_empty()).then(|| Replayed { whose: self.whose.clone(), entries, began }))
     }
 
-    /// Messages that could not be opened so far: encrypted ones, for instance.
+    /// Returns the number of messages so far that could not be decoded, such as encrypted ones.
     pub fn unreadable(&self) -> u64 {
         self.unreadable
     }
 }
 
 impl Replayed {
-    /// How many messages there are.
+    /// Returns the number of messages.
     pub fn messages(&self) -> u64 {
         self.entries.iter().map(|(_, opened)| opened.len() as u64).sum()
     }
@@ -240,7 +240,7 @@ fn view<'a>(
     judge(&messages);
 }
 
-/// In which entry a row lies, and where in it.
+/// Maps a row to the index of its entry and its index within that entry.
 fn nth(lengths: impl Iterator<Item = u32>, row: u32) -> Option<(usize, u32)> {
     let mut left = row;
     for (entry, length) in lengths.enumerate() {
@@ -252,7 +252,8 @@ fn nth(lengths: impl Iterator<Item = u32>, row: u32) -> Option<(usize, u32)> {
     None
 }
 
-/// As Pulsar's clients write an id: ledger, entry, partition, and the index in a batch.
+/// Returns a message's location, with its id in the format of Pulsar clients: ledger, entry, partition and
+/// batch index.
 fn place(whose: &Whose, at: Option<(Position, Option<u32>)>) -> Place {
     let subscription = whose.subscription.as_deref().map(str::to_owned);
     Place { topic: whose.topic.name.to_string(), subscription, id: id(&whose.topic.name, at) }
@@ -272,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_lies_in_its_entry() {
+    fn row_maps_to_its_entry() {
         let at = |row| nth([1, 3, 0, 2].into_iter(), row);
         let found: Vec<_> = (0..7).map(at).collect();
         let expected =
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_written_as_clients_write_it() {
+    fn id_uses_the_client_format() {
         let position = Position { ledger: 7, entry: 9 };
         let id = |topic: &str, index| id(&TopicName::new(topic).unwrap(), Some((position, index)));
         assert_eq!(id("t", None), "7:9:-1");

@@ -1,7 +1,8 @@
-//! Looking after topics that nobody has asked for since the start: what they hold gets older all the same.
+//! Maintenance of topics that no client has loaded since start-up.
 //!
-//! Each that may have something to expire, to offload or to delete is loaded for as long as that takes, one after
-//! another, and goes again unless somebody has asked for it meanwhile. So there are never many of them in memory.
+//! Their messages still age. Each topic that may have data to expire, offload or delete is loaded for the
+//! duration of its maintenance, and then unloaded unless a client has requested it. Topics are visited one at
+//! a time, so few are in memory at once.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -16,14 +17,14 @@ use crate::error::BrokerError;
 use crate::retention::now;
 use crate::topic::Topic;
 
-/// Between two rounds passes so many times what the last one took: a hundred times the topics are looked after a
-/// hundred times as rarely.
+/// The pause between passes is at least this multiple of the last pass's duration, so the interval grows
+/// linearly with the number of topics.
 const REST: u32 = 10;
 
-/// … but never more: a store that did not answer may do so again.
+/// Upper bound of that pause, because a pass may have been slow only while the store was unresponsive.
 const LONGEST_REST: Duration = Duration::from_secs(3600);
 
-/// Goes round from time to time, until `stop`. Ends when the broker is gone.
+/// Runs maintenance passes until `stop` is cancelled or the broker is dropped.
 pub(super) async fn look_after(of: Weak<Inner>, every: Duration, stop: CancellationToken) {
     let mut took = Duration::ZERO;
     loop {
@@ -36,14 +37,14 @@ pub(super) async fn look_after(of: Weak<Inner>, every: Duration, stop: Cancellat
             None => return,
             Some(Ok(())) => {}
             Some(Err(error)) => {
-                tracing::warn!(%error, "topics that nobody uses are not looked after; trying again later");
+                tracing::warn!(%error, "maintenance of unloaded topics failed; will retry");
             }
         }
         took = begun.elapsed();
     }
 }
 
-/// Looks after all of them; `None` if the broker is gone.
+/// Runs one pass over all unloaded topics. Returns `None` if the broker has been dropped.
 pub(super) async fn round(of: &Weak<Inner>, stop: &CancellationToken) -> Option<Result<(), BrokerError>> {
     let idle = match on_thread(of, Inner::idle).await? {
         Ok(idle) => idle,
@@ -56,7 +57,7 @@ pub(super) async fn round(of: &Weak<Inner>, stop: &CancellationToken) -> Option<
         if let Err(error) = visit(of, name.clone(), id).await
             && !stop.is_cancelled()
         {
-            tracing::warn!(topic = %name, %error, "a topic that nobody uses is not looked after; trying again later");
+            tracing::warn!(topic = %name, %error, "maintenance of unloaded topic failed; will retry");
         }
     }
     Some(Ok(()))
@@ -81,7 +82,8 @@ async fn visit(of: &Weak<Inner>, name: TopicName, id: TopicId) -> Result<(), Bro
         None => Ok(()),
     };
     for subscription in topic.subscriptions().iter().filter_map(|name| topic.subscription(name).ok()) {
-        // So that nothing is left to write when it is let go: then others wait, and each holds a thread.
+        // Persist the cursors now. Writing them during the unload would make other callers wait, each on a
+        // blocking thread.
         subscription.until_written().await;
     }
     drop(topic);
@@ -89,18 +91,18 @@ async fn visit(of: &Weak<Inner>, name: TopicName, id: TopicId) -> Result<(), Bro
     looked_after.and(offloaded)
 }
 
-/// Runs something that blocks on the disk; `None` if the broker is gone.
+/// Runs `work` on a blocking thread. Returns `None` if the broker has been dropped.
 async fn on_thread<T: Send + 'static>(
     of: &Weak<Inner>,
     work: impl FnOnce(&Inner) -> Result<T, BrokerError> + Send + 'static,
 ) -> Option<Result<T, BrokerError>> {
     let inner = of.upgrade()?;
     let done = tokio::task::spawn_blocking(move || work(&inner)).await;
-    Some(done.unwrap_or_else(|_panicked| Err(BrokerError::lost("looking after a topic"))))
+    Some(done.unwrap_or_else(|_panicked| Err(BrokerError::lost("topic maintenance"))))
 }
 
 impl Inner {
-    /// The topics that have taken entries and are not loaded.
+    /// Returns the unloaded topics that have ever stored an entry.
     fn idle(&self) -> Result<Vec<(TopicName, TopicId)>, BrokerError> {
         let with_entries: HashSet<TopicId> = self.engine.log.topics()?.into_iter().collect();
         let mut idle = self.catalogue.of_ids(&with_entries);
@@ -109,7 +111,8 @@ impl Inner {
         Ok(idle)
     }
 
-    /// Whether a topic has anything but an open ledger of messages that do not expire. Closes that if its time has come.
+    /// Rolls the open ledger if it is due, and returns whether the topic has a closed ledger or messages that
+    /// can expire.
     fn may_be_due(&self, name: &TopicName, id: TopicId) -> Result<bool, BrokerError> {
         let log = &self.engine.log;
         log.roll(id, Roll::IfDue)?;
@@ -123,7 +126,7 @@ impl Inner {
         self.load(name, false)
     }
 
-    /// Lets a topic go that was loaded to be looked after, unless somebody has asked for it since.
+    /// Unloads a topic that was loaded for maintenance, unless a client has requested it since.
     fn let_go(&self, name: &TopicName) -> Result<(), BrokerError> {
         let _one_at_a_time = self.changing.lock();
         let is_wanted = self.loaded.read().get(name).is_none_or(|topic| topic.is_wanted());

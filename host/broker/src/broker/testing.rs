@@ -1,4 +1,4 @@
-//! What tests have a broker do that it does by itself in time.
+//! Test hooks that trigger the broker's periodic work on demand.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
@@ -10,24 +10,25 @@ use weir_filter::TopicName;
 use super::{Broker, Inner, idle};
 
 impl Broker {
-    /// Changes something for as long as `until` lasts; tells when it has begun.
+    /// Holds the metadata change lock until `until` receives or is closed. Signals `started` once it has the
+    /// lock.
     pub(crate) async fn keep_changing(&self, begins: oneshot::Sender<()>, until: mpsc::Receiver<()>) {
         let lasts = move |_: &Inner| {
-            begins.send(()).expect("a test waits for it");
+            begins.send(()).expect("the test waits for the signal");
             let _ended = until.recv();
             Ok(())
         };
         self.change(lasts).await.unwrap();
     }
 
-    /// As happens once a minute.
+    /// Runs the inactive topic check that normally runs once a minute.
     pub(crate) fn forget_unused(&self, before: &mut BTreeSet<TopicName>) {
         self.inner.forget_unused(before);
     }
 
-    /// As happens from time to time.
+    /// Runs one maintenance pass over the unloaded topics.
     pub(crate) async fn look_after_idle(&self) {
         let round = idle::round(&Arc::downgrade(&self.inner), &CancellationToken::new()).await;
-        round.expect("the broker is there").expect("the store is read");
+        round.expect("the broker is alive").expect("the store is readable");
     }
 }

@@ -1,4 +1,4 @@
-//! Letting go of topics that are in memory. Whoever uses one is told to come again, and finds it as it was written.
+//! Topic unloading. Connected clients are told to reconnect, and find the topic in its persisted state.
 
 use weir_filter::{NamespaceName, TopicName};
 use weir_store::Roll;
@@ -7,10 +7,11 @@ use super::{Broker, Inner};
 use crate::error::BrokerError;
 
 impl Broker {
-    /// Lets go of a topic, or of all its partitions; one that is not loaded stays so. Its clients come back by themselves.
+    /// Unloads a topic, or all its partitions. Does nothing for a topic that is not loaded. Clients reconnect
+    /// automatically.
     ///
     /// # Errors
-    /// When it does not exist, or the store cannot write.
+    /// Fails if the topic does not exist or the store cannot be written.
     pub async fn unload_topic(&self, name: &TopicName) -> Result<(), BrokerError> {
         let name = name.clone();
         let unload = move |inner: &Inner| {
@@ -26,10 +27,10 @@ impl Broker {
         self.change(unload).await
     }
 
-    /// Lets go of all topics of a namespace, one after another.
+    /// Unloads all topics of a namespace, one at a time.
     ///
     /// # Errors
-    /// When it does not exist, or the store cannot write.
+    /// Fails if the namespace does not exist or the store cannot be written.
     pub async fn unload_namespace(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
         if !self.has_namespace(namespace) {
             return Err(BrokerError::NamespaceNotFound(namespace.to_string()));
@@ -44,13 +45,15 @@ impl Broker {
 }
 
 impl Inner {
-    /// To be called while nothing else changes: who asks for it from here on loads it anew, once what it knows is written.
+    /// Unloads a topic and waits until its state is persisted. The caller must hold the change lock, so that
+    /// the topic cannot be reloaded earlier.
     pub(super) fn unload(&self, name: &TopicName) -> Result<(), BrokerError> {
         let Some(topic) = self.loaded.write().remove(name) else { return Ok(()) };
         topic.leave_offloading();
         topic.unload().iter().for_each(|subscription| subscription.wait_until_written());
         if topic.is_persistent() {
-            // It stands in line behind what its producers still had under way, of which the next one has to know.
+            // The roll queues behind the producers' in-flight appends, which the next load of the topic must
+            // see.
             self.engine.log.roll(topic.core().id, Roll::IfDue)?;
         }
         Ok(())

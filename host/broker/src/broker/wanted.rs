@@ -1,4 +1,5 @@
-//! Topics that clients ask for. Those that are not there are made in one write for all who wait.
+//! Topic loading and auto-creation. Missing topics that clients request concurrently are created in one
+//! write.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use super::{Broker, Inner};
 use crate::error::BrokerError;
 use crate::topic::Topic;
 
-/// Somebody waits for a topic that is not there. One who goes away before it is made leaves none behind.
+/// Registers a missing topic for auto-creation. If the client leaves before the topic is created, no topic is
+/// left behind.
 struct Want<'i> {
     inner: &'i Inner,
     name: &'i TopicName,
@@ -23,20 +25,20 @@ impl<'i> Want<'i> {
 
 impl Drop for Want<'_> {
     fn drop(&mut self) {
-        // Others who wait for the same topic make it when it is their turn.
+        // Other clients that wait for the same topic create it when their own change runs.
         self.inner.wanted.lock().remove(self.name);
     }
 }
 
 impl Broker {
-    /// The topic (a partition, or one that is not partitioned) of that name, loaded. Made if it is not
-    /// there, `create` is true and the options allow.
+    /// Loads and returns a non-partitioned topic or one partition. Creates a missing topic if `create` is
+    /// true and auto-creation is enabled.
     ///
-    /// A name that ends as a partition's (`-partition-3`) is only ever one: it is there when its base has
-    /// that many partitions, and is not made by itself.
+    /// A name with a partition suffix (`-partition-3`) always denotes a partition. It exists if its base
+    /// topic has enough partitions, and is never auto-created.
     ///
     /// # Errors
-    /// When it does not exist and may not be made; when it is a partitioned base.
+    /// Fails if the topic does not exist and cannot be auto-created, or is a partitioned base topic.
     pub async fn topic(&self, name: &TopicName, create: bool) -> Result<Arc<Topic>, BrokerError> {
         if let Some(topic) = self.inner.loaded.read().get(name) {
             return Ok(topic.wanted());
@@ -47,7 +49,8 @@ impl Broker {
         let _wanted = is_missing(&self.inner, name).then(|| Want::new(&self.inner, name));
         let name = name.clone();
         let load = move |inner: &Inner| {
-            // Those whose topics are there go first: meanwhile more come together.
+            // Loading an existing topic does not trigger the write, so more creations can accumulate in the
+            // meantime.
             if is_missing(inner, &name) {
                 inner.create_wanted();
             }
@@ -56,7 +59,7 @@ impl Broker {
         self.change(load).await
     }
 
-    /// Resolves when there is a topic (a partition, or one that is not partitioned) of that name.
+    /// Resolves once the non-partitioned topic or partition exists.
     pub fn created(&self, name: &TopicName) -> impl Future<Output = ()> + Send + use<> {
         let (inner, name) = (Arc::clone(&self.inner), name.clone());
         async move {
@@ -68,7 +71,7 @@ impl Broker {
         }
     }
 
-    /// How many topics are to be made next.
+    /// Returns the number of topics that are waiting to be auto-created.
     #[cfg(test)]
     pub(crate) fn wanted(&self) -> usize {
         self.inner.wanted.lock().len()
@@ -76,12 +79,12 @@ impl Broker {
 }
 
 impl Inner {
-    /// Makes the topics that clients wait for at this moment, in one write for all. What cannot be made is made, or
-    /// refused, when its own turn comes.
+    /// Creates all pending topics in one write. A topic that is skipped here is created or rejected when its
+    /// own change runs.
     fn create_wanted(&self) {
         let wanted = std::mem::take(&mut *self.wanted.lock());
         if let Err(error) = self.catalogue.create_all_for_use(wanted) {
-            tracing::debug!(%error, "topics are not made together");
+            tracing::debug!(%error, "failed to auto-create topics in one write");
         }
     }
 }

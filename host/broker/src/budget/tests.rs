@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What a read costs.
+/// Cost of one read.
 const READ: usize = 10;
 
 fn wake() -> Arc<Notify> {
@@ -11,11 +11,11 @@ fn wake() -> Arc<Notify> {
 
 #[track_caller]
 fn granted(turn: Turn) -> Held {
-    turn.take().unwrap_or_else(|_| panic!("it was not its turn"))
+    turn.take().unwrap_or_else(|_| panic!("the ticket was not granted"))
 }
 
 #[test]
-fn a_share_is_bounded_and_the_next_in_line_gets_what_comes_back() {
+fn released_bytes_go_to_the_first_waiter_of_the_connection() {
     let budget = Budget::new(1000, 25, READ);
     let share = budget.share();
     let (first, second) = (share.try_read().unwrap(), share.try_read().unwrap());
@@ -24,10 +24,10 @@ fn a_share_is_bounded_and_the_next_in_line_gets_what_comes_back() {
     let (turn, later) = (share.line_up(&told), share.line_up(&wake()));
     let turn = turn.take().unwrap_err();
     drop(first);
-    assert!(share.try_read().is_none(), "nobody passes those in line");
+    assert!(share.try_read().is_none(), "a new reader must not overtake queued ones");
     let third = granted(turn);
     let later = later.take().unwrap_err();
-    // Somebody else's share is not touched by any of it.
+    // Other connections are unaffected.
     assert!(budget.share().try_read().is_some());
     drop((second, third));
     drop(granted(later));
@@ -35,7 +35,7 @@ fn a_share_is_bounded_and_the_next_in_line_gets_what_comes_back() {
 }
 
 #[tokio::test]
-async fn who_is_granted_something_is_told() {
+async fn waiter_is_notified_of_its_grant() {
     let budget = Budget::new(1000, READ, READ);
     let share = budget.share();
     let held = share.try_read().unwrap();
@@ -47,21 +47,21 @@ async fn who_is_granted_something_is_told() {
 }
 
 #[test]
-fn a_place_that_is_given_up_is_the_next_ones() {
+fn dropped_ticket_passes_its_grant_to_the_next_waiter() {
     let budget = Budget::new(1000, READ, READ);
     let share = budget.share();
     let held = share.try_read().unwrap();
     let (gone, next, last) = (share.line_up(&wake()), share.line_up(&wake()), share.line_up(&wake()));
     drop(gone);
     drop(held);
-    // Granted, and not taken.
+    // This ticket is granted but never redeemed.
     drop(next);
     drop(granted(last));
     assert_eq!(budget.held(), 0);
 }
 
 #[test]
-fn a_read_larger_than_the_bound_goes_alone() {
+fn read_larger_than_the_limit_is_allowed_alone() {
     let budget = Budget::new(READ / 2, READ / 3, READ);
     let share = budget.share();
     let held = share.try_read().unwrap();
@@ -72,7 +72,7 @@ fn a_read_larger_than_the_bound_goes_alone() {
 }
 
 #[test]
-fn the_last_quarter_is_for_those_that_hold_nothing() {
+fn last_quarter_is_for_connections_without_reservations() {
     let budget = Budget::new(100, 100, READ);
     let greedy = budget.share();
     let held: Vec<Held> = std::iter::from_fn(|| greedy.try_read()).collect();
@@ -86,13 +86,13 @@ fn the_last_quarter_is_for_those_that_hold_nothing() {
     let (more, turn) = (greedy.line_up(&wake()), late.line_up(&wake()));
     drop(one);
     drop(granted(turn));
-    assert!(more.take().is_err(), "who holds much waits for three quarters to be enough");
+    assert!(more.take().is_err(), "a connection with reservations is limited to three quarters of the total");
     drop((two, three, held));
     assert_eq!(budget.held(), 0);
 }
 
 #[test]
-fn what_a_read_did_not_need_comes_back_and_what_it_needed_more_counts() {
+fn resize_and_split_adjust_the_reserved_bytes() {
     let budget = Budget::new(1000, 1000, READ);
     let share = budget.share();
     let mut held = share.try_read().unwrap();
@@ -109,7 +109,7 @@ fn what_a_read_did_not_need_comes_back_and_what_it_needed_more_counts() {
 }
 
 #[test]
-fn what_moves_to_another_share_is_counted_there() {
+fn moved_reservation_is_charged_to_the_new_connection() {
     let budget = Budget::new(1000, READ, READ);
     let (one, other) = (budget.share(), budget.share());
     let (mut held, full) = (one.try_read().unwrap(), other.try_read().unwrap());
@@ -123,19 +123,19 @@ fn what_moves_to_another_share_is_counted_there() {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A reader of a share wants to read.
+    /// A reader requests a reservation.
     Want(usize),
-    /// A reader lets go of what it has, or of its place in line.
+    /// A reader drops its reservation or its tickets.
     LetGo(usize),
-    /// What a reader has turns out smaller.
+    /// A reader shrinks its reservation.
     Fit(usize, usize),
 }
 
 proptest! {
-    /// Whatever happens, what is held is what the readers hold, bounds are kept, and in the end everybody
-    /// in line gets a turn.
+    /// For any sequence of steps, the accounting is consistent, the limits hold, and every queued reader is
+    /// eventually served.
     #[test]
-    fn nobody_waits_for_ever(steps in prop::collection::vec(
+    fn no_reader_starves(steps in prop::collection::vec(
         prop_oneof![
             4 => (0_usize..12).prop_map(Step::Want),
             3 => (0_usize..12).prop_map(Step::LetGo),
@@ -177,7 +177,7 @@ proptest! {
                 prop_assert_eq!(share.hungry, state.hungry.contains(&(share.held, *id)));
             }
         }
-        // All let go, in turn, of what they get: then all who stand in line get something.
+        // If every reader releases what it is granted, all queued readers are served.
         let waiting: Vec<bool> = readers.iter().map(|(_, turns)| !turns.0.is_empty()).collect();
         for (held, _) in &mut readers {
             *held = None;

@@ -1,6 +1,7 @@
 //! Decision log for RocketMQ groups.
 //!
-//! A message is known by its physical offset, which is consecutive within a queue of the embedded broker.
+//! A message is identified by its physical offset, which is consecutive within a queue of the embedded
+//! broker.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,22 +15,22 @@ use crate::error::BrokerError;
 use crate::subscription::Indexes;
 use crate::topic::Engine;
 
-/// The most pairs of group and topic with a log.
+/// Maximum number of (group, topic) pairs with a log.
 const MAX_LOGS: usize = 10_000;
 
-/// The most decisions about one message that are returned.
+/// Maximum number of decisions returned for one message.
 const MAX_FOUND: usize = 32;
 
 /// The decisions about one batch of messages.
 pub struct GroupBatch {
     filters: Arc<[FilterVersion]>,
     evaluated: Page,
-    /// One for each message that could not be evaluated.
+    /// One record per message that could not be evaluated.
     unreadable: Vec<Page>,
 }
 
 impl GroupBatch {
-    /// An empty batch of this chain.
+    /// Creates an empty batch for a filter chain.
     pub fn new(filters: &Arc<[FilterVersion]>) -> Self {
         Self { filters: Arc::clone(filters), evaluated: Page::new(filters), unreadable: Vec::new() }
     }
@@ -46,7 +47,7 @@ impl GroupBatch {
         self.unreadable.push(Page::unreadable(&self.filters, position, &Indexes::All, 1, outcome, reason));
     }
 
-    /// The decision about one of its messages.
+    /// Returns the decision about a message of this batch.
     pub fn find(&self, physical_offset: i64) -> Option<Decision> {
         self.unreadable.iter().chain([&self.evaluated]).find_map(|page| page.find(place(physical_offset)))
     }
@@ -55,7 +56,7 @@ impl GroupBatch {
 /// The recent decisions of all groups.
 pub struct GroupDecisions {
     engine: Arc<Engine>,
-    /// By group and topic.
+    /// Keyed by group and topic.
     logs: Mutex<HashMap<(String, String), Arc<Book>>>,
 }
 
@@ -64,7 +65,7 @@ impl GroupDecisions {
         Self { engine, logs: Mutex::default() }
     }
 
-    /// Whether any trace is open.
+    /// Returns whether any trace is open.
     pub fn is_traced(&self) -> bool {
         self.engine.decisions.traces.is_followed()
     }
@@ -97,7 +98,7 @@ impl GroupDecisions {
         decisions.keep(&log, pages.filter(|page| !page.is_empty()));
     }
 
-    /// The decisions about a message, newest first, and the time of the oldest decision in the log.
+    /// Returns the decisions about a message, newest first, and the time of the oldest decision in the log.
     pub fn find(&self, topic: &str, group: &str, physical_offset: i64) -> (Vec<Decision>, Option<u64>) {
         let log = self.logs.lock().get(&(group.to_owned(), topic.to_owned())).cloned();
         log.map(|log| (log.find(place(physical_offset), MAX_FOUND), log.since())).unwrap_or_default()
@@ -108,10 +109,10 @@ impl GroupDecisions {
         self.logs.lock().retain(|(name, _), _| name != group);
     }
 
-    /// Runs a dry-run evaluation on a thread of its own.
+    /// Runs a dry-run evaluation on a dedicated thread.
     ///
     /// # Errors
-    /// When it takes too long, or no thread is available.
+    /// Fails if the evaluation times out or no thread is available.
     pub async fn dry_run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,

@@ -19,12 +19,12 @@ fn at(ledger: u64, entry: u64) -> Position {
 
 fn broke() -> Arc<Failure> {
     let FilterVersion { class, identity } = filters(&["a.B"])[0].clone();
-    let broke = Broke { kind: BrokeKind::Error, reason: "it hurts".to_owned() };
+    let broke = Broke { kind: BrokeKind::Error, reason: "test failure".to_owned() };
     Arc::new(Failure::Broke { class, identity: identity.unwrap(), broke })
 }
 
 #[test]
-fn each_message_of_a_batch_is_found_with_what_became_of_it() {
+fn record_returns_the_decision_for_each_message() {
     let chain = filters(&["a.A", "a.B"]);
     let mut page = Page::new(&chain);
     let all = [
@@ -58,11 +58,11 @@ fn each_message_of_a_batch_is_found_with_what_became_of_it() {
         }
     }
     let sealed =
-        Page::unreadable(&chain, at(8, 1), &Indexes::All, 300, OutcomeKind::Withheld, "it is sealed".into());
+        Page::unreadable(&chain, at(8, 1), &Indexes::All, 300, OutcomeKind::Withheld, "the entry is encrypted".into());
     for index in [0, 299] {
         let found = sealed.find(MessagePlace { position: at(8, 1), index }).unwrap();
         assert_eq!((found.outcome, found.by), (OutcomeKind::Withheld, None));
-        assert_eq!(found.reason.as_deref(), Some("it is sealed"));
+        assert_eq!(found.reason.as_deref(), Some("the entry is encrypted"));
     }
     for (position, index) in [
         (at(7, 0), 0),
@@ -78,7 +78,7 @@ fn each_message_of_a_batch_is_found_with_what_became_of_it() {
     }
 }
 
-/// A batch of single messages, the first of which is rejected or not.
+/// Returns a record of 100 unbatched messages. The first is rejected if `rejects` is true.
 fn page(chain: &Arc<[FilterVersion]>, first: u64, rejects: bool) -> Page {
     let mut page = Page::new(chain);
     for entry in first..first + 100 {
@@ -89,7 +89,7 @@ fn page(chain: &Arc<[FilterVersion]>, first: u64, rejects: bool) -> Page {
 }
 
 #[test]
-fn the_record_is_bounded_and_keeps_what_was_not_delivered() {
+fn logs_are_bounded_and_evict_accepted_batches_first() {
     let chain = filters(&["a.A"]);
     let all = Decisions::new(100_000);
     let (quiet, busy) = (all.book(), all.book());
@@ -99,18 +99,18 @@ fn the_record_is_bounded_and_keeps_what_was_not_delivered() {
         assert!(all.total.load(Ordering::Relaxed) <= 100_000);
     }
     let found = |book: &Book, entry| book.find(MessagePlace { position: at(1, entry), index: 0 }, 10);
-    assert_eq!(found(&quiet, 0)[0].outcome, OutcomeKind::Rejected, "who has little keeps it");
+    assert_eq!(found(&quiet, 0)[0].outcome, OutcomeKind::Rejected, "a small log is not evicted");
     assert_eq!(found(&busy, 999_000)[0].outcome, OutcomeKind::Rejected);
     assert_eq!(found(&busy, 0), []);
     let pages = busy.pages.lock();
-    assert!(pages.others.len() > 100, "{} rejections are remembered", pages.others.len());
+    assert!(pages.others.len() > 100, "{} rejections are retained", pages.others.len());
     drop(pages);
     drop((quiet, busy));
     assert_eq!(all.total.load(Ordering::Relaxed), 0);
 }
 
 #[test]
-fn whoever_has_least_keeps_it() {
+fn cap_leaves_small_logs_intact() {
     assert_eq!(level(vec![10, 100, 1000], 2000), usize::MAX);
     assert_eq!(level(vec![1000, 10, 100], 310), 200);
     assert_eq!(level(vec![50, 50], 60), 30);

@@ -1,6 +1,6 @@
-//! Decisions as they are made, for people who follow them.
+//! Live traces of filter decisions.
 //!
-//! Nobody waits for a follower: what it has no room for is counted and gone.
+//! Dispatch never waits for a trace: records that do not fit in its buffer are dropped and counted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,55 +13,56 @@ use weir_store::MessagePlace;
 use super::{Decision, Page};
 use crate::error::BrokerError;
 
-/// So many may follow at one time.
+/// Maximum number of concurrent traces.
 pub const MAX_TRACES: usize = 8;
 
-/// Decisions that wait for a follower, of some 200 bytes each.
+/// Capacity of a trace's buffer, in records of about 200 bytes.
 const MAX_WAITING: usize = 1024;
 
-/// Which decisions somebody wants to see; all of them where nothing is said.
+/// Selects the decisions that a trace receives. A field that is `None` matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// About messages of this topic: all partitions, or the one that it names.
+    /// The topic. A base name matches all its partitions.
     pub topic: Option<TopicName>,
-    /// For this subscription.
+    /// The subscription.
     pub subscription: Option<String>,
-    /// By a chain that has this class.
+    /// A class that the filter chain must contain.
     pub class: Option<ClassName>,
-    /// One of so many; 0 and 1 are all.
+    /// Report one in this many decisions. 0 and 1 report all.
     pub sample: u64,
 }
 
-/// A message that was judged.
+/// A traced decision about one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traced {
-    /// The topic, partition and all.
+    /// The topic, including its partition suffix.
     pub topic: TopicName,
-    /// For which subscription.
+    /// The subscription for which the message was evaluated.
     pub subscription: String,
-    /// Where it lies.
+    /// The message's position and batch index.
     pub place: MessagePlace,
-    /// Whether its entry has more than one.
+    /// Whether the entry holds more than one message.
     pub is_batched: bool,
-    /// The id of a RocketMQ message. Then the local name of `topic` is its topic, and `subscription` is a group.
+    /// The id of a RocketMQ message. If set, the local name of `topic` is the RocketMQ topic and
+    /// `subscription` is a group.
     pub rocketmq_id: Option<String>,
-    /// What was decided.
+    /// The decision.
     pub decision: Decision,
 }
 
-/// What somebody follows. Ends with its drop.
+/// A stream of filter decisions. Dropping it ends the trace.
 pub struct Trace {
     decisions: mpsc::Receiver<Traced>,
     lost: Arc<AtomicU64>,
 }
 
 impl Trace {
-    /// The next decision; `None` when the broker is gone.
+    /// Returns the next decision, or `None` once the broker has been dropped.
     pub async fn next(&mut self) -> Option<Traced> {
         self.decisions.recv().await
     }
 
-    /// How many decisions there was no room for since this was asked the last time.
+    /// Returns the number of decisions dropped since the previous call because the buffer was full.
     pub fn lost(&self) -> u64 {
         self.lost.swap(0, Ordering::Relaxed)
     }
@@ -71,17 +72,17 @@ type IdOf<'a> = &'a dyn Fn(MessagePlace) -> Option<String>;
 
 struct Follower {
     wanted: Wanted,
-    /// Decisions that it wants, of which it gets a sample.
+    /// Number of decisions that matched the query, before sampling.
     seen: AtomicU64,
     decisions: mpsc::Sender<Traced>,
     lost: Arc<AtomicU64>,
 }
 
-/// All who follow.
+/// The open traces.
 #[derive(Default)]
 pub(crate) struct Traces {
     all: RwLock<Vec<Follower>>,
-    /// Whether there is any: so that a batch that nobody follows locks nothing.
+    /// Whether any trace is open, so that untraced batches take no lock.
     any: AtomicBool,
 }
 
@@ -90,7 +91,7 @@ impl Traces {
         let mut all = self.all.write();
         all.retain(|follower| !follower.decisions.is_closed());
         if all.len() >= MAX_TRACES {
-            return Err(BrokerError::TooMany(format!("{MAX_TRACES} others follow decisions, no more may")));
+            return Err(BrokerError::TooMany(format!("cannot open another trace: the limit of {MAX_TRACES} concurrent traces is reached")));
         }
         let (sender, decisions) = mpsc::channel(MAX_WAITING);
         let lost = Arc::new(AtomicU64::new(0));
@@ -99,17 +100,17 @@ impl Traces {
         Ok(Trace { decisions, lost })
     }
 
-    /// Hands on what was decided for a subscription. Waits for nobody.
+    /// Sends a subscription's decisions to the open traces without blocking.
     pub(crate) fn tell(&self, topic: &TopicName, subscription: &str, pages: &[Page]) {
         self.tell_with_ids(topic, subscription, pages, &|_| None);
     }
 
-    /// Whether any trace is open.
+    /// Returns whether any trace is open.
     pub(super) fn is_followed(&self) -> bool {
         self.any.load(Ordering::Relaxed)
     }
 
-    /// As [`tell`](Self::tell), with a function that gives each [`Traced::rocketmq_id`].
+    /// Like [`publish`](Self::publish), with a function that supplies each [`TraceRecord::rocketmq_id`].
     pub(super) fn tell_with_ids(&self, topic: &TopicName, subscription: &str, pages: &[Page], id: IdOf<'_>) {
         if !self.is_followed() {
             return;
@@ -120,7 +121,7 @@ impl Traces {
         }
         let is_stale = all.iter().any(|follower| follower.decisions.is_closed());
         drop(all);
-        // Whoever comes here next does it, if another one is at it.
+        // If the lock is contended, a later call removes the closed traces.
         if is_stale && let Some(mut all) = self.all.try_write() {
             all.retain(|follower| !follower.decisions.is_closed());
             self.any.store(!all.is_empty(), Ordering::Relaxed);
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn who_follows_gets_a_sample_of_what_is_wanted() {
+    fn trace_receives_a_sample_of_matching_decisions() {
         let traces = Traces::default();
         let topic = |name: &str| TopicName::new(name).unwrap();
         let wanted = |class: &str| Wanted {
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_slow_follower_has_no_room_for_is_counted() {
+    fn slow_trace_drops_and_counts_overflow() {
         let (traces, topic) = (Traces::default(), TopicName::new("t").unwrap());
         let mut slow = traces.follow(Wanted::default()).unwrap();
         traces.tell(&topic, "s", &[page(2000)]);
@@ -211,6 +212,6 @@ mod tests {
         assert!(matches!(traces.follow(Wanted::default()), Err(BrokerError::TooMany(_))));
         drop((slow, others));
         traces.tell(&topic, "s", &[page(1)]);
-        assert!(!traces.any.load(Ordering::Relaxed), "nobody is left");
+        assert!(!traces.any.load(Ordering::Relaxed), "no trace is open");
     }
 }

@@ -1,5 +1,6 @@
-//! When a topic's ledgers are offloaded, and what then becomes of their copies on disk: at the level of the broker, of
-//! a namespace, of a topic. What a level leaves out is as the one above it says.
+//! Offload policies: when ledgers are offloaded, and when their local copies are deleted.
+//!
+//! A topic's policy overrides its namespace's, which overrides the broker's. Unset fields are inherited.
 
 use std::time::Duration;
 
@@ -13,36 +14,36 @@ use crate::policies::{PolicyOf, Table};
 
 const POLICIES: &str = "offload-policies";
 
-/// What a namespace or a topic says. Numbers are Pulsar's: a negative one is *never*.
+/// The offload policy of a namespace or topic. As in Pulsar, a negative number means *never*.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct OffloadPolicy {
-    /// Offload what is beyond so many bytes of closed ledgers; 0: each as soon as it is closed.
+    /// Offload closed ledgers in excess of this many bytes. 0 offloads each ledger as soon as it is closed.
     pub threshold_bytes: Option<i64>,
-    /// Offload a ledger that was closed so many seconds ago.
+    /// Offload a ledger this many seconds after it was closed.
     pub threshold_seconds: Option<i64>,
-    /// Drop the copy on disk so many milliseconds after the ledger was offloaded.
+    /// Delete the local copy this many milliseconds after the ledger was offloaded.
     pub deletion_lag_millis: Option<i64>,
-    /// Where it is read from until then.
+    /// Which copy to read while both exist.
     pub read_first: Option<ReadFirst>,
 }
 
 impl OffloadPolicy {
-    /// Whether it says nothing.
+    /// Returns whether no field is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// What holds for a topic.
+/// The effective offload settings of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffloadRule {
-    /// What is offloaded without being asked for. Default: nothing.
+    /// Thresholds for automatic offloading. Default: disabled.
     pub automatic: Automatic,
-    /// When the copy on disk is dropped, after the ledger was offloaded; `None`: never. Default: 4 hours. Pulsar:
-    /// `managedLedgerOffloadDeletionLagMs`.
+    /// Delay between offloading a ledger and deleting its local copy. `None` retains the copy. Default: 4
+    /// hours. Pulsar: `managedLedgerOffloadDeletionLagMs`.
     pub deletion_lag: Option<Duration>,
-    /// Where a ledger is read from until then.
+    /// Which copy to read while both exist.
     pub read_first: ReadFirst,
 }
 
@@ -57,7 +58,7 @@ impl Default for OffloadRule {
 }
 
 impl OffloadRule {
-    /// With what the level below says.
+    /// Applies the overrides of a more specific policy.
     fn but(self, policy: &OffloadPolicy) -> Self {
         let number =
             |said: Option<i64>, above: Option<u64>| said.map_or(above, |said| u64::try_from(said).ok());
@@ -73,7 +74,7 @@ impl OffloadRule {
     }
 }
 
-/// The policies that there are.
+/// The offload policies of all levels.
 pub(crate) struct Policies {
     table: Table<OffloadPolicy>,
     broker: OffloadRule,
@@ -92,7 +93,7 @@ impl Policies {
         &self.table
     }
 
-    /// What holds for a topic, or a partition of it.
+    /// Returns the effective settings of a topic or partition.
     pub(crate) fn rule(&self, topic: &TopicName) -> OffloadRule {
         let namespace = self.table.get(&PolicyOf::Namespace(topic.namespace()));
         self.broker.but(&namespace).but(&self.table.get(&PolicyOf::Topic(topic.clone())))
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_says_more_than_its_namespace_and_that_more_than_the_broker() {
+    fn topic_policy_overrides_namespace_and_broker() {
         let folder = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(folder.path(), Options::default()).unwrap();
         let broker =

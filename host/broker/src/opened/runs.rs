@@ -1,9 +1,10 @@
-//! Messages that were sent one by one, viewed once for all subscriptions of their topic.
+//! Shared views of unbatched messages, built once for all subscriptions of a topic.
 //!
-//! To find one in a cache takes as long as to open it, so they are shared by runs: up to [`RUN`] entries that follow each other.
-//! Only their view is kept. Who finds in it all that his filters read opens none of them.
+//! A cache lookup costs as much as decoding one such message, so they are cached in runs of up to
+//! [`MAX_RUN_ENTRIES`] consecutive entries. Only the view is retained. A subscription that finds all fields
+//! that its filters read in the view decodes nothing.
 //!
-//! Growth: as that of batches, in a cache of its own; some 30 KiB a run at most.
+//! Memory: a separate cache of the same size as that for batches, and at most about 30 KiB per run.
 
 use std::cell::LazyCell;
 use std::convert::Infallible;
@@ -16,21 +17,22 @@ use super::Opened;
 use crate::decoder::OpenedEntry;
 use crate::topic::Core;
 
-/// Runs end before each entry whose number is a multiple of this, so reads that began in different places have the same ones.
+/// Runs are aligned to entry ids that are multiples of this value, so reads that start at different positions
+/// produce the same runs.
 const RUN: u64 = 64;
 
-/// Entries of one message each.
+/// Consecutive entries of one message each.
 pub(crate) struct Run {
     view: SharedView,
-    /// For each, whether it is a batch of that one.
+    /// For each entry, whether it is a batch of one message.
     is_batch: Box<[bool]>,
     stored_bytes: usize,
 }
 
-/// They, while somebody looks into them.
+/// The decoded entries of a run, while its view is being filled.
 struct Open<'t>(Vec<Box<dyn OpenedEntry>>, &'t TopicName);
 
-/// Whether two entries may lie in one run, the second right behind the first.
+/// Returns whether `second` directly follows `first` and both can belong to the same run.
 pub(crate) fn are_of_one_run(first: &StoredEntry, second: &StoredEntry) -> bool {
     let (at, next) = (first.position, second.position);
     (first.messages, second.messages) == (1, 1)
@@ -39,8 +41,9 @@ pub(crate) fn are_of_one_run(first: &StoredEntry, second: &StoredEntry) -> bool 
 }
 
 impl Core {
-    /// The run of these entries, each of which is [of one](are_of_one_run) with the next, with these fields in its view.
-    /// `None` if there is nobody to share with, or such entries or fields are not shared.
+    /// Returns the run for `entries`, with `fields` in its view. Adjacent entries must satisfy
+    /// [`are_in_same_run`]. Returns `None` if no other subscription would use it, or if the entries or fields
+    /// cannot be shared.
     pub(crate) fn run<'e>(
         &self,
         entries: &(impl ExactSizeIterator<Item = &'e StoredEntry> + Clone),
@@ -61,12 +64,12 @@ impl Core {
             Some(Arc::new(Run { view: SharedView::new(entries.len()), is_batch, stored_bytes }))
         };
         let Ok(run) = self.engine.left_open.runs.get_or_insert_with(&key, || Ok::<_, Infallible>(new()));
-        run.filter(|run| run.view.look_for(fields, || open.as_ref().expect("they were opened before")))
+        run.filter(|run| run.view.look_for(fields, || open.as_ref().expect("the entries were decoded before")))
     }
 }
 
 impl Run {
-    /// What stands for each of its entries.
+    /// Returns a handle for each entry of the run.
     pub(crate) fn entries(self: &Arc<Self>) -> impl Iterator<Item = Opened> {
         self.is_batch.iter().enumerate().map(|(nth, is_batch)| Opened::InRun {
             is_batch: *is_batch,
@@ -74,12 +77,12 @@ impl Run {
         })
     }
 
-    /// Appends a row for each, to a view of the fields that it was asked for.
+    /// Appends one row per entry. `messages` must have the fields for which the run was requested.
     pub(super) fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
         self.view.append_held_to(topic.as_str(), messages);
     }
 
-    /// About the most that it comes to take.
+    /// Returns an approximate upper bound of the run's memory use.
     pub(super) fn most_bytes(&self) -> usize {
         self.view.most_bytes(self.stored_bytes)
     }

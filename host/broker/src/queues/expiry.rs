@@ -1,4 +1,4 @@
-//! Deleting what is too old, and what deleted topics had: in the background.
+//! Background retention for RocketMQ topics, and data removal for deleted ones.
 
 use std::sync::{Arc, Weak};
 
@@ -9,7 +9,7 @@ use crate::catalogue::{Doomed, forget_doomed};
 use crate::error::BrokerError;
 use crate::retention::Retention;
 
-/// Looks at all queues from time to time, until `stop`.
+/// Applies retention to all queues periodically, until `stop` is cancelled.
 pub(super) async fn look_after(queues: Weak<Queues>, stop: CancellationToken) {
     loop {
         let Some(check) = queues.upgrade().map(|queues| queues.options.retention.check) else { return };
@@ -21,7 +21,7 @@ pub(super) async fn look_after(queues: Weak<Queues>, stop: CancellationToken) {
         let stop = stop.clone();
         let work = move || queues.look_after_all(&|| !stop.is_cancelled());
         if tokio::task::spawn_blocking(work).await.is_err() {
-            tracing::error!("looking after queues panicked; trying again later");
+            tracing::error!("queue maintenance panicked; will retry");
         }
     }
 }
@@ -36,11 +36,11 @@ impl Queues {
                     return;
                 }
                 let keep = needed_by.as_ref().map(|group| self.offset(group, queue).unwrap_or(0));
-                // What that group has done with is of use to nobody.
+                // Messages that this group has consumed are no longer needed.
                 let retention = if keep.is_some() { Retention::default() } else { self.options.retention };
                 if let Err(error) = queue.look_after(retention, keep, go_on) {
-                    tracing::warn!(topic = name, %error, "queues not looked after; trying again later");
-                    // What the store cannot do for one it cannot do for the next.
+                    tracing::warn!(topic = name, %error, "queue maintenance failed; will retry");
+                    // A store failure would affect the remaining queues too.
                     return;
                 }
             }
@@ -48,7 +48,7 @@ impl Queues {
     }
 }
 
-/// Gives back the room of a deleted topic. What is left when weir stops is removed at the next start.
+/// Reclaims the disk space of a deleted topic. If weir stops first, the next start removes the rest.
 pub(super) async fn remove(queues: Arc<Queues>, doomed: Doomed) {
     let work = move || -> Result<(), BrokerError> {
         for id in &doomed.ids {
@@ -61,7 +61,7 @@ pub(super) async fn remove(queues: Arc<Queues>, doomed: Doomed) {
     };
     match tokio::task::spawn_blocking(work).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "a deleted topic is not removed; at the next start again"),
-        Err(_panicked) => tracing::error!("removing a deleted topic panicked; at the next start again"),
+        Ok(Err(error)) => tracing::warn!(%error, "failed to remove the data of a deleted topic; will retry at the next start"),
+        Err(_panicked) => tracing::error!("data removal of a deleted topic panicked; will retry at the next start"),
     }
 }

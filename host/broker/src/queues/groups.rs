@@ -1,4 +1,4 @@
-//! Consumer groups as the store knows them: by their offsets and their saved subscriptions.
+//! Stored state of consumer groups: their offsets and saved subscriptions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,46 +14,46 @@ use crate::error::BrokerError;
 const SUBSCRIPTIONS: &str = "queue-subscriptions";
 
 impl Queues {
-    /// The groups that have an offset.
+    /// Returns the groups that have a committed offset.
     pub fn groups(&self) -> BTreeSet<Arc<str>> {
         self.offsets.groups(&self.internal_queues())
     }
 
-    /// The topics in which a group has an offset.
+    /// Returns the topics in which a group has a committed offset.
     pub fn topics_of(&self, group: &str) -> BTreeSet<String> {
         let queues = self.offsets.queues_of(group, &self.internal_queues());
         let topics = self.topics.read();
         queues.iter().filter_map(|id| Some(topics.by_queue.get(id)?.0.name.clone())).collect()
     }
 
-    /// Deletes all offsets of a group, durably. Blocks on the disk.
+    /// Durably deletes all offsets of a group. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the disk cannot be written. Some of the offsets may be deleted.
+    /// Fails if the store cannot be written. Some offsets may already have been deleted.
     pub fn delete_offsets(&self, group: &str) -> Result<(), BrokerError> {
         let queues = self.offsets.queues_of(group, &self.internal_queues());
         queues.into_iter().try_for_each(|queue| self.offsets.delete(group, queue))
     }
 
-    /// The queues whose offsets are the broker's own: see [`keep_for`](Self::keep_for).
+    /// Returns the queues whose offsets the broker uses internally. See [`retain_for`](Self::retain_for).
     fn internal_queues(&self) -> Vec<TopicId> {
         let names: Vec<String> = self.needed_by.lock().keys().cloned().collect();
         let topics: Vec<_> = names.iter().filter_map(|name| self.topic(name)).collect();
         topics.iter().flat_map(|topic| &topic.queues).map(|queue| queue.id()).collect()
     }
 
-    /// The saved subscriptions, by group. Blocks on the disk.
+    /// Returns the saved subscriptions by group. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub fn saved_subscriptions<T: DeserializeOwned>(&self) -> Result<Vec<(String, T)>, BrokerError> {
         Ok(self.records.scan(SUBSCRIPTIONS, "")?)
     }
 
-    /// Saves the subscriptions of groups, and deletes those of groups with `None`. Blocks on the disk.
+    /// Saves the subscriptions of groups, and deletes those of groups with `None`. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the disk cannot be written.
+    /// Fails if the store cannot be written.
     pub fn save_subscriptions<T: Serialize>(
         &self,
         groups: &[(String, Option<T>)],

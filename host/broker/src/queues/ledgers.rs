@@ -1,20 +1,20 @@
-//! Which offset of a queue lies where in the store: for each ledger the offset of its first entry.
+//! Mapping between queue offsets and store positions, held as the first offset of each ledger.
 //!
-//! Entries of a ledger are numbered without gaps, and the store knows how many the queue took before each: so that is
-//! all, and stays true when the oldest ledgers are deleted.
+//! That is sufficient because entry ids within a ledger have no gaps, and the store records how many entries
+//! preceded each ledger. The mapping stays valid when the oldest ledgers are deleted.
 
 use parking_lot::{Mutex, RwLock};
 use weir_store::{EntryLog, Position, StoreError, TopicId};
 
-/// The ledgers of one queue, in order. Some tens of bytes each: one for each start of the store, and one for each
-/// 50,000 entries.
+/// The ledgers of one queue, in order. Each costs a few tens of bytes. A new ledger starts at every restart
+/// and every 50,000 entries.
 #[derive(Debug, Default)]
 pub(super) struct Ledgers {
-    /// The offset of the very first entry.
+    /// Offset of the first entry ever appended.
     first: u64,
-    /// Held for moments, by the store's writer too.
+    /// Held briefly. The store's writer thread also takes it.
     known: RwLock<Vec<Ledger>>,
-    /// Held across the disk, so that what was read later is written later.
+    /// Serializes reloads, so that an older result cannot overwrite a newer one. Held across disk I/O.
     reading: Mutex<()>,
 }
 
@@ -25,24 +25,25 @@ struct Ledger {
 }
 
 impl Ledgers {
-    /// Of a queue whose first entry has this offset. None is known yet.
+    /// Creates an empty mapping for a queue whose first entry has the offset `first`.
     pub(super) fn from(first: u64) -> Self {
         Self { first, ..Self::default() }
     }
 
-    /// The offset of the very first entry, whether it is still there or not.
+    /// Returns the offset of the first entry ever appended, even if it has been deleted.
     pub(super) fn first(&self) -> u64 {
         self.first
     }
 
-    /// The offset of an entry; `None` if its ledger is not known yet.
+    /// Returns an entry's offset, or `None` if its ledger has not been loaded yet.
     pub(super) fn offset(&self, position: Position) -> Option<u64> {
         let ledgers = self.known.read();
         let found = ledgers.binary_search_by_key(&position.ledger, |ledger| ledger.number).ok()?;
         Some(ledgers[found].first_offset + position.entry)
     }
 
-    /// Where the entry of an offset lies, or would; `None` where none ever will.
+    /// Returns the position that the entry at `offset` has or would have, or `None` if the offset precedes
+    /// all ledgers.
     pub(super) fn position(&self, offset: u64) -> Option<Position> {
         let ledgers = self.known.read();
         let behind = ledgers.partition_point(|ledger| ledger.first_offset <= offset);
@@ -50,17 +51,17 @@ impl Ledgers {
         Some(Position { ledger: ledger.number, entry: offset - ledger.first_offset })
     }
 
-    /// The first offset that is there, or would be.
+    /// Returns the first offset of the oldest ledger, which may still be empty.
     pub(super) fn begin(&self) -> u64 {
         self.known.read().first().map_or(self.first, |ledger| ledger.first_offset)
     }
 
-    /// The offset of the last ledger's first entry, which it may not have yet.
+    /// Returns the first offset of the newest ledger, which may still be empty.
     pub(super) fn last_begin(&self) -> u64 {
         self.known.read().last().map_or(self.first, |ledger| ledger.first_offset)
     }
 
-    /// Reads which there are. Blocks on the disk.
+    /// Reloads the ledger list from the store. Blocks on disk I/O.
     pub(super) fn catch_up(&self, log: &dyn EntryLog, id: TopicId) -> Result<(), StoreError> {
         let _one_at_a_time = self.reading.lock();
         let ledgers = log.taken_before(id)?.into_iter();

@@ -1,4 +1,4 @@
-//! How far each group has come in each queue. Kept in memory; written down as cursors a moment later.
+//! Consumer group offsets. They are held in memory and persisted as cursors shortly after each change.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,33 +11,34 @@ use weir_store::{CursorState, Position, Records, TopicId};
 
 use crate::error::BrokerError;
 
-/// Between a change and its being written: what changes meanwhile is written with it.
+/// Delay between a change and its write. Further changes in that time share the write.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
-/// The most offsets that are remembered, some hundred bytes each.
+/// Maximum number of offsets. Each costs a few hundred bytes.
 const MAX_OFFSETS: usize = 1_000_000;
 
 pub(super) struct Offsets {
     records: Records,
     state: Mutex<State>,
-    /// Held across the disk, before `state`, so that a write does not bring back a deleted offset.
+    /// Held across disk I/O and taken before `state`, so that a write cannot restore a deleted offset.
     writing: Mutex<()>,
     changed: Notify,
     stop: CancellationToken,
-    /// Told when the task that writes has ended.
+    /// Resolves when the writer task has ended.
     ended: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// By queue and group: the next offset that is wanted.
+    /// The next offset to consume, by queue and group.
     offsets: HashMap<TopicId, HashMap<Arc<str>, u64>>,
     count: usize,
     dirty: BTreeSet<(TopicId, Arc<str>)>,
 }
 
 impl Offsets {
-    /// Reads what was written of queues, each given with its end. Blocks on the disk; needs a tokio runtime around it.
+    /// Loads the offsets of the given queues, each paired with its end offset. Blocks on disk I/O and
+    /// requires a tokio runtime.
     pub(super) fn open(
         records: Records,
         queues: impl Iterator<Item = (TopicId, u64)>,
@@ -46,7 +47,8 @@ impl Offsets {
         for (id, end) in queues {
             let mut groups: HashMap<Arc<str>, u64> =
                 records.cursors(id)?.into_iter().map(|(group, cursor)| (group.into(), of(&cursor))).collect();
-            // Where appends do not wait for the disk, a crash may take messages that a group has had. Others get their offsets.
+            // If appends are not synced, a crash can lose messages that a group has consumed. New messages
+            // reuse their offsets.
             for (group, offset) in groups.iter_mut().filter(|(_, offset)| **offset > end) {
                 *offset = end;
                 records.put_cursor(id, group, &cursor(end))?;
@@ -71,7 +73,7 @@ impl Offsets {
         self.state.lock().offsets.get(&queue)?.get(group).copied()
     }
 
-    /// The groups that have reached something in a queue, with what they have.
+    /// Returns the groups with an offset in a queue, and their offsets.
     pub(super) fn of_queue(&self, queue: TopicId) -> Vec<(Arc<str>, u64)> {
         let state = self.state.lock();
         let groups = state.offsets.get(&queue).into_iter().flatten();
@@ -86,7 +88,7 @@ impl Offsets {
             Some((_, known)) if *known == offset => return Ok(()),
             Some((group, _)) => Arc::clone(group),
             None if state.count >= MAX_OFFSETS => {
-                return Err(BrokerError::TooMany(format!("{MAX_OFFSETS} offsets of groups are remembered")));
+                return Err(BrokerError::TooMany(format!("cannot store another group offset: the limit of {MAX_OFFSETS} is reached")));
             }
             None => {
                 state.count += 1;
@@ -100,21 +102,21 @@ impl Offsets {
         Ok(())
     }
 
-    /// The groups with an offset in any queue but the `excluded` ones.
+    /// Returns the groups with an offset in any queue except the `excluded` ones.
     pub(super) fn groups(&self, excluded: &[TopicId]) -> BTreeSet<Arc<str>> {
         let state = self.state.lock();
         let queues = state.offsets.iter().filter(|(queue, _)| !excluded.contains(queue));
         queues.flat_map(|(_, groups)| groups.keys().cloned()).collect()
     }
 
-    /// The queues in which a group has an offset, without the `excluded` ones.
+    /// Returns the queues in which a group has an offset, except the `excluded` ones.
     pub(super) fn queues_of(&self, group: &str, excluded: &[TopicId]) -> Vec<TopicId> {
         let state = self.state.lock();
         let queues = state.offsets.iter().filter(|(_, groups)| groups.contains_key(group));
         queues.map(|(queue, _)| *queue).filter(|queue| !excluded.contains(queue)).collect()
     }
 
-    /// Deletes an offset, durably. Blocks on the disk.
+    /// Durably deletes an offset. Blocks on disk I/O.
     pub(super) fn delete(&self, group: &str, queue: TopicId) -> Result<(), BrokerError> {
         let _writing = self.writing.lock();
         self.records.delete_cursor(queue, group)?;
@@ -125,7 +127,7 @@ impl Offsets {
         Ok(())
     }
 
-    /// A queue is deleted: nobody has reached anything there.
+    /// Removes all offsets of a deleted queue from memory.
     pub(super) fn forget(&self, queue: TopicId) {
         let mut state = self.state.lock();
         let groups = state.offsets.remove(&queue).map_or(0, |groups| groups.len());
@@ -133,14 +135,14 @@ impl Offsets {
         state.dirty.retain(|(dirty, _)| *dirty != queue);
     }
 
-    /// Writes what has changed. Blocks on the disk; what cannot be written is tried again.
+    /// Persists the changed offsets. Blocks on disk I/O. Failed writes are retried later.
     fn write(&self) {
         let dirty = std::mem::take(&mut self.state.lock().dirty);
         for (queue, group) in dirty {
             let _writing = self.writing.lock();
             let Some(offset) = self.get(&group, queue) else { continue };
             if let Err(error) = self.records.put_cursor(queue, &group, &cursor(offset)) {
-                tracing::warn!(%group, %error, "an offset is not written; trying again");
+                tracing::warn!(%group, %error, "failed to persist offset; will retry");
                 self.state.lock().dirty.insert((queue, group));
             }
         }
@@ -150,7 +152,7 @@ impl Offsets {
         self.stop.cancel();
         let ended = self.ended.lock().take();
         if let Some(ended) = ended {
-            // Its end is all that is told, and it is told in any case.
+            // The task signals its end by dropping the sender, so the result carries no information.
             let _ = ended.await;
         }
     }
@@ -171,7 +173,7 @@ async fn keep_written(offsets: Arc<Offsets>, end: oneshot::Sender<()>) {
         if tokio::task::spawn_blocking(move || writing.write()).await.is_err() {
             break;
         }
-        // What could not be written is in there again.
+        // Offsets whose write failed are dirty again.
         if !offsets.state.lock().dirty.is_empty() {
             offsets.changed.notify_one();
         }
@@ -179,7 +181,7 @@ async fn keep_written(offsets: Arc<Offsets>, end: oneshot::Sender<()>) {
     drop(end);
 }
 
-/// An offset as a cursor: the number of the entry before it, in ledger 0.
+/// Encodes an offset as a cursor whose mark-delete position is the preceding entry in ledger 0.
 fn cursor(offset: u64) -> CursorState {
     let mark_delete = offset.checked_sub(1).map(|entry| Position { ledger: 0, entry });
     CursorState { mark_delete, ..CursorState::default() }

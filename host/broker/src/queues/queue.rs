@@ -1,4 +1,4 @@
-//! One queue of a topic.
+//! A single queue of a RocketMQ topic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,40 +13,41 @@ use super::ledgers::Ledgers;
 use crate::error::BrokerError;
 use crate::retention::{self, Retention};
 
-/// How many bits of a [`Queue::locator`] are the offset.
+/// Number of bits in a [`Queue::locator`] that hold the offset.
 const OFFSET_BITS: u32 = 40;
 
-/// What lies at one offset of a queue.
+/// An entry of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueEntry {
-    /// Its offset.
+    /// The entry's offset.
     pub offset: u64,
-    /// What was appended: [lent](EntryLog::lend), for whoever is soon done with it.
+    /// The entry's bytes. They are [borrowed](EntryLog::lend) from the store and should not be held for long.
     pub bytes: Bytes,
 }
 
-/// One queue: entries in order, each at its offset, without gaps. The oldest may have been deleted.
+/// An ordered sequence of entries with consecutive offsets. The oldest entries may have been deleted.
 pub struct Queue {
     id: TopicId,
     log: Arc<dyn EntryLog>,
     ledgers: Ledgers,
-    /// The offset that the next entry will have; what is behind it is not durable.
+    /// The offset after the last durable entry.
     end: watch::Sender<u64>,
-    /// Its topic was deleted.
+    /// Whether the topic has been deleted.
     gone: AtomicBool,
-    /// Held while a batch is queued, so that none comes between its entries.
+    /// Held while a batch is queued, so that its entries are contiguous.
     appending: Mutex<()>,
-    /// Where a callback of the store, which must not wait, has the disk read.
+    /// Runs disk reads on behalf of store callbacks, which must not block.
     runtime: Handle,
 }
 
 impl Queue {
-    /// Its first entry has, or had, the offset `first`. Blocks on the disk; needs a tokio runtime around it.
+    /// Loads a queue whose first entry has, or had, the offset `first`. Blocks on disk I/O and requires a
+    /// tokio runtime.
     pub(super) fn load(id: TopicId, first: u64, log: Arc<dyn EntryLog>) -> Result<Self, BrokerError> {
         let ledgers = Ledgers::from(first);
         ledgers.catch_up(&*log, id)?;
         let last = log.bounds(id)?.and_then(|(_, last)| ledgers.offset(last));
-        // All entries may have been deleted: the offsets go on all the same.
+        // Offsets continue even if all entries have been deleted.
         let end = watch::Sender::new(last.map_or(ledgers.last_begin(), |last| last + 1));
         Ok(Self {
             id,
@@ -63,56 +64,57 @@ impl Queue {
         self.id
     }
 
-    /// The first offset that has an entry; the end, if none has.
+    /// Returns the offset of the oldest stored entry, or the end offset if the queue is empty.
     pub fn begin(&self) -> u64 {
         self.ledgers.begin().min(self.end())
     }
 
-    /// Whether none of its entries was deleted.
+    /// Returns whether no entry has been deleted.
     pub fn is_whole(&self) -> bool {
         self.begin() == self.ledgers.first()
     }
 
-    /// The offset that its first entry has, or had.
+    /// Returns the offset of the first entry ever appended.
     pub(super) fn first(&self) -> u64 {
         self.ledgers.first()
     }
 
-    /// The offset that the next entry will have.
+    /// Returns the offset of the next entry to be appended.
     pub fn end(&self) -> u64 {
         *self.end.borrow()
     }
 
-    /// Its topic is deleted: tells whoever waits for its end to move.
+    /// Marks the queue as deleted and wakes the watchers of its end offset.
     pub(super) fn close(&self) {
         self.gone.store(true, Ordering::Release);
         self.end.send_modify(|_end| {});
     }
 
-    /// Whether its topic was deleted.
+    /// Returns whether the topic has been deleted.
     pub fn is_gone(&self) -> bool {
         self.gone.load(Ordering::Acquire)
     }
 
-    /// Tells when the end moves, and when its topic is deleted.
+    /// Returns a receiver that is notified when the end offset advances or the topic is deleted.
     pub fn watch_end(&self) -> watch::Receiver<u64> {
         self.end.subscribe()
     }
 
-    /// A number for an offset of this queue that no other offset of any queue has. RocketMQ's clients send it
-    /// back as a message's physical offset.
+    /// Encodes this queue and an offset as a number that is unique across all queues. RocketMQ clients treat
+    /// it as the message's physical offset and send it back.
     pub fn locator(&self, offset: u64) -> i64 {
         (self.id.0 << OFFSET_BITS | offset & ((1 << OFFSET_BITS) - 1)).cast_signed()
     }
 
-    /// The queue and the offset of a [`locator`](Self::locator).
+    /// Decodes a [`locator`](Self::locator) into the queue's store id and the offset.
     pub(super) fn located(locator: i64) -> (TopicId, u64) {
         let locator = locator.cast_unsigned();
         (TopicId(locator >> OFFSET_BITS), locator & ((1 << OFFSET_BITS) - 1))
     }
 
-    /// Closes the open ledger if its time has come, and deletes those that `retention` does not keep. What lies
-    /// behind `keep` stays in any case. Blocks on the disk; gives up, between two steps, when `go_on` says so.
+    /// Rolls the open ledger if it is due, and deletes the ledgers that are outside `retention`. Entries from
+    /// `retain_from` onwards are always retained. Blocks on disk I/O, and stops between steps if
+    /// `should_continue` returns false.
     pub(super) fn look_after(
         &self,
         retention: Retention,
@@ -131,11 +133,11 @@ impl Queue {
         Ok(())
     }
 
-    /// Queues entries, one behind the other, to be stored; the future gives the offset of the first, once all
-    /// of them would survive a crash. Whatever becomes of the future, they are stored.
+    /// Queues entries to be stored contiguously. The future returns the first offset once all of them are
+    /// durable. Dropping the future does not cancel the append.
     ///
     /// # Errors
-    /// What kept the store from one of them. Those before it may be there.
+    /// Returns the store's error if an entry could not be written. Earlier entries may have been stored.
     pub fn append(
         self: &Arc<Self>,
         entries: Vec<Bytes>,
@@ -143,10 +145,11 @@ impl Queue {
         self.append_in(None, entries)
     }
 
-    /// As [`append`](Self::append), with the room that was taken for them ([`Queues::room`](super::Queues::room)).
+    /// Like [`append`](Self::append), with capacity reserved from
+    /// [`Queues::write_budget`](super::Queues::write_budget).
     ///
     /// # Errors
-    /// As there.
+    /// See [`append`](Self::append).
     pub fn append_in(
         self: &Arc<Self>,
         room: Option<Taken>,
@@ -154,7 +157,7 @@ impl Queue {
     ) -> impl Future<Output = Result<u64, BrokerError>> + Send + use<> {
         let room = Arc::new(room);
         let (mut first, mut last) = (None, None);
-        // Once one of them fails, none behind it is stored.
+        // After one entry fails, the store rejects the rest of the series.
         let series = Series::default();
         let one_behind_the_other = self.appending.lock();
         for entry in entries {
@@ -175,10 +178,10 @@ impl Queue {
         async move {
             let lost = |_| BrokerError::lost("an append");
             let Some(first) = first else {
-                return Err(BrokerError::Invalid("nothing was to be appended".to_owned()));
+                return Err(BrokerError::Invalid("there are no entries to append".to_owned()));
             };
             let offset = first.await.map_err(lost)??;
-            // The store answers in order: when it has the last one, it has all before it, or has refused them.
+            // The store replies in order, so the last entry's result covers all earlier ones.
             if let Some(last) = last {
                 last.await.map_err(lost)??;
             }
@@ -186,7 +189,7 @@ impl Queue {
         }
     }
 
-    /// The store has an entry, or has not. Runs on its writer's thread.
+    /// Handles the result of an append. Runs on the store's writer thread.
     fn stored(
         self: &Arc<Self>,
         result: Result<Position, StoreError>,
@@ -204,13 +207,13 @@ impl Queue {
         self.runtime.spawn_blocking(move || {
             let found = queue.ledgers.catch_up(&*queue.log, queue.id);
             let found = found.map_err(BrokerError::from).and_then(|()| {
-                let unknown = || BrokerError::lost("finding an entry that was stored");
+                let unknown = || BrokerError::lost("looking up the offset of a stored entry");
                 queue.ledgers.offset(position).ok_or_else(unknown)
             });
             if let Ok(offset) = found {
                 queue.advance(offset + 1);
             }
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             drop(tell.send(found));
         });
     }
@@ -223,19 +226,20 @@ impl Queue {
         });
     }
 
-    /// Entries from an offset on, or from the first that there is; at most `max` and, after the first, `max_bytes`. Blocks on the disk.
+    /// Reads entries starting at `from`, or at the oldest stored entry. Returns at most `max` entries and,
+    /// except for the first entry, at most `max_bytes`. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the store cannot be read.
     pub fn read(&self, from: u64, max: usize, max_bytes: usize) -> Result<Vec<QueueEntry>, BrokerError> {
         Ok(self.search(from, Search { max_entries: max, max_bytes, ..Search::default() })?.0)
     }
 
-    /// The same, of those alone that are wanted; and the offset behind the last one that was looked at. What is not wanted is
-    /// not copied.
+    /// Like [`read`](Self::read), but returns only matching entries, and the offset after the last entry
+    /// scanned. Other entries are not copied.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the store cannot be read.
     pub fn search(&self, from: u64, search: Search<'_>) -> Result<(Vec<QueueEntry>, u64), BrokerError> {
         let from = from.max(self.begin());
         let Some(position) = self.ledgers.position(from).filter(|_| from < self.end()) else {
@@ -250,15 +254,15 @@ impl Queue {
             Some(QueueEntry { offset, bytes: stored.bytes })
         };
         let next = last.and_then(|last| self.ledgers.offset(last)).map_or(from, |last| last + 1);
-        // Where a ledger was deleted meanwhile, those behind it count.
+        // Skip the entries of a ledger that has been deleted in the meantime.
         Ok((stored.into_iter().filter_map(entry).collect(), next))
     }
 
-    /// The first offset whose entry is not `before` what is looked for; the end, if all are. Entries must be in
-    /// order of that. Blocks on the disk, for one read a step.
+    /// Returns the first offset for which `before` is false, or the end offset if there is none. This is a
+    /// binary search, so the entries must be partitioned by `before`. Blocks on one disk read per step.
     ///
     /// # Errors
-    /// When the disk cannot be read.
+    /// Fails if the store cannot be read.
     pub fn find(&self, before: impl Fn(&Bytes) -> bool) -> Result<u64, BrokerError> {
         let (mut low, mut high) = (self.begin(), self.end());
         while low < high {

@@ -10,7 +10,7 @@ async fn open(folder: &Path) -> Arc<Queues> {
     let store = loop {
         match Store::open(folder, Options { max_entries_per_ledger: 7, ..Options::default() }) {
             Ok((store, _)) => break store,
-            // Closing the one before ends on another thread.
+            // The previous store finishes closing on another thread.
             Err(StoreError::InUse { .. }) => tokio::task::yield_now().await,
             Err(other) => panic!("{other}"),
         }
@@ -22,7 +22,7 @@ fn entries(range: std::ops::Range<u64>) -> Vec<Bytes> {
     range.map(|n| Bytes::from(n.to_string())).collect()
 }
 
-/// What lies from an offset on; each entry is its own number.
+/// Reads from an offset, and checks that each entry's content equals its offset.
 fn read(queue: &Arc<Queue>, from: u64, max: usize) -> Vec<u64> {
     let read = queue.read(from, max, usize::MAX).unwrap();
     read.iter()
@@ -35,7 +35,7 @@ fn read(queue: &Arc<Queue>, from: u64, max: usize) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_lie_at_their_offsets_across_ledgers_and_restarts() {
+async fn offsets_are_stable_across_ledgers_and_restarts() {
     let folder = tempfile::tempdir().unwrap();
     for start in 0..4 {
         let queues = open(folder.path()).await;
@@ -47,7 +47,7 @@ async fn entries_lie_at_their_offsets_across_ledgers_and_restarts() {
         for (n, appended) in all.into_iter().enumerate() {
             assert_eq!(appended.await.unwrap(), from + n as u64);
         }
-        assert_eq!(queue.append(entries(from + 10..from + 20)).await.unwrap(), from + 10, "a batch's first");
+        assert_eq!(queue.append(entries(from + 10..from + 20)).await.unwrap(), from + 10, "append returns the batch's first offset");
         assert_eq!(queue.end(), from + 20);
         for at in 0..from + 20 {
             assert_eq!(read(queue, at, 3), (at..(at + 3).min(from + 20)).collect::<Vec<_>>());
@@ -63,7 +63,7 @@ async fn entries_lie_at_their_offsets_across_ledgers_and_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_search_says_how_far_it_has_looked() {
+async fn search_returns_the_next_offset_to_scan() {
     let folder = tempfile::tempdir().unwrap();
     let queues = open(folder.path()).await;
     let topic = queues.create("T", 1).await.unwrap();
@@ -81,19 +81,19 @@ async fn a_search_says_how_far_it_has_looked() {
     };
     let all = usize::MAX;
     assert_eq!(search(0, all, all, all), ((0..10).map(|ten| 10 * ten + 5).collect(), 100));
-    assert_eq!(search(6, 2, all, all), (vec![15, 25], 26), "no further than it has to");
-    assert_eq!(search(6, all, all, 12), (vec![15], 18), "as many as it may look at");
-    assert_eq!(search(16, all, 10, all), (vec![], 22), "as many bytes as it may pass over, and one entry");
+    assert_eq!(search(6, 2, all, all), (vec![15, 25], 26), "stops at the entry limit");
+    assert_eq!(search(6, all, all, 12), (vec![15], 18), "stops at the scan limit");
+    assert_eq!(search(16, all, 10, all), (vec![], 22), "stops one entry after the byte limit");
     assert_eq!(search(15, all, 1, all), (vec![15], 16));
     assert_eq!(search(100, all, all, all), (vec![], 100));
 }
 
-/// Whoever consumed the topic before has offsets there, and misses nothing of the next one.
+/// Consumers of the deleted topic retain their offsets, and must not miss messages of the new one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_is_made_anew_goes_on_behind_the_one_before() {
+async fn recreated_topic_continues_after_the_old_offsets() {
     let folder = tempfile::tempdir().unwrap();
     let mut reached = 0;
-    // The second time it has fewer queues, and gets the others later.
+    // The second topic starts with fewer queues and gains the others later.
     for queues_at_first in [2, 1, 2] {
         let queues = open(folder.path()).await;
         queues.create("T", queues_at_first).await.unwrap();
@@ -114,7 +114,7 @@ async fn a_topic_that_is_made_anew_goes_on_behind_the_one_before() {
         queues.delete("T").await.unwrap();
         end.changed().await.unwrap();
         assert!(queue.is_gone());
-        // Somebody has found it before it went.
+        // A producer that looked the queue up before the deletion may still append.
         queue.append(entries(0..10)).await.ok();
         reached = begin + 20;
         queues.drain().await;
@@ -122,7 +122,7 @@ async fn a_topic_that_is_made_anew_goes_on_behind_the_one_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_are_not_torn_by_others() {
+async fn concurrent_batches_are_not_interleaved() {
     let folder = tempfile::tempdir().unwrap();
     let queues = open(folder.path()).await;
     let topic = queues.create("T", 1).await.unwrap();
@@ -151,7 +151,7 @@ async fn batches_are_not_torn_by_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_groups_offset_survives_a_restart() {
+async fn group_offset_survives_restart() {
     let folder = tempfile::tempdir().unwrap();
     for start in 0..3_u64 {
         let queues = open(folder.path()).await;
@@ -159,20 +159,20 @@ async fn a_groups_offset_survives_a_restart() {
         let queue = topic.queue(0).unwrap();
         let expected = (start > 0).then(|| 10 * (start - 1));
         assert_eq!(queues.offset("G", queue), expected);
-        assert_eq!(queues.offset("ahead", queue), expected.map(|_| 10), "of what a crash has taken");
+        assert_eq!(queues.offset("ahead", queue), expected.map(|_| 10), "an offset past the end is clamped");
         if start == 0 {
             queues.commit("ahead", queue, 15).unwrap();
         }
         queue.append(entries(10 * start..10 * start + 10)).await.unwrap();
         queues.commit("G", queue, 10 * start + 5).unwrap();
         queues.commit("G", queue, 10 * start).unwrap();
-        assert_eq!(queues.offset("G", queue), Some(10 * start), "a smaller one is taken");
+        assert_eq!(queues.offset("G", queue), Some(10 * start), "a lower offset is accepted");
         queues.drain().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_watches_is_told_of_the_end() {
+async fn watcher_is_notified_of_appends() {
     let folder = tempfile::tempdir().unwrap();
     let queues = open(folder.path()).await;
     let topic = queues.create("T", 1).await.unwrap();
@@ -180,18 +180,18 @@ async fn whoever_watches_is_told_of_the_end() {
     let mut end = queue.watch_end();
     drop(queue.append(entries(0..1)));
     tokio::time::timeout(Duration::from_secs(20), end.changed()).await.unwrap().unwrap();
-    assert_eq!(*end.borrow(), 1, "nobody waited for the append, and it is there");
+    assert_eq!(*end.borrow(), 1, "the entry is stored although the future was dropped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_grow_and_have_names() {
+async fn create_adds_queues_and_validates_arguments() {
     let folder = tempfile::tempdir().unwrap();
     let queues = open(folder.path()).await;
     assert_eq!(queues.create("%RETRY%G", 1).await.unwrap().len(), 1);
     let two = queues.create("T", 2).await.unwrap();
     two.queue(1).unwrap().append(entries(0..1)).await.unwrap();
     assert_eq!(queues.create("T", 4).await.unwrap().len(), 4);
-    assert_eq!(queues.create("T", 1).await.unwrap().len(), 4, "none is taken away");
+    assert_eq!(queues.create("T", 1).await.unwrap().len(), 4, "queues are never removed");
     assert_eq!(queues.topic("T").unwrap().queue(1).unwrap().end(), 1);
     assert_eq!(queues.names(), ["%RETRY%G", "T"]);
     let locators: std::collections::BTreeSet<i64> = (0..4)
@@ -200,10 +200,11 @@ async fn topics_grow_and_have_names() {
         .collect();
     assert_eq!(locators.len(), 12);
     for (name, n, reason) in [
-        ("a b", 1, "a topic's name has letters, digits, and the characters % | _ -; \"a b\" has ' '"),
-        ("", 1, "a topic's name has 1 to 127 bytes, this one has 0"),
-        ("T", 0, "a topic has 1 to 1024 queues, 0 were asked for"),
-        ("T", 1025, "a topic has 1 to 1024 queues, 1025 were asked for"),
+        ("a b", 1, "a topic name may contain only letters, digits and the characters % | _ -, but \"a b\" \
+             contains ' '"),
+        ("", 1, "a topic name must be 1 to 127 bytes long, but is 0"),
+        ("T", 0, "the queue count must be between 1 and 1024, but is 0"),
+        ("T", 1025, "the queue count must be between 1 and 1024, but is 1025"),
     ] {
         let error = queues.create(name, n).await.err().unwrap();
         assert_eq!(error.to_string(), reason);

@@ -1,8 +1,10 @@
-//! The next read, begun while filters judge what the last one took: where they reject nearly all, reading takes about as long
-//! as judging, and consumers wait for both. Entries are opened there, too, or the view is made that subscriptions share of them.
+//! Read-ahead: starts the next read while filters evaluate the previous one.
 //!
-//! Growth: what one read may cost, for each subscription that is at it, out of what its consumer's connection may hold; where
-//! there is no room, nothing is read ahead.
+//! When filters reject nearly everything, reading takes about as long as evaluating, and consumers wait for
+//! both. The read-ahead also decodes the entries, or builds the view that subscriptions share.
+//!
+//! Memory: one read per subscription, reserved from the consumer's connection budget. Nothing is read ahead
+//! if that budget is exhausted.
 
 use std::sync::Arc;
 
@@ -17,30 +19,31 @@ use crate::budget::{Held, Share, cost};
 use crate::decoder::OpenedEntry;
 use crate::opened::are_of_one_run;
 
-/// What was read ahead, and what that costs.
+/// The result of a read-ahead, with its memory reservation.
 pub(super) struct Found {
     pub(super) held: Held,
     pub(super) entries: Vec<StoredEntry>,
-    /// Those of them that are opened, in order.
+    /// The entries that have already been decoded, in order.
     pub(super) opened: Vec<(Position, Box<dyn OpenedEntry>)>,
 }
 
-/// What holding entries counts for, of which some are opened.
+/// Returns the budget charge for `entries`, including the decoded forms of some of them.
 pub(super) fn cost_of(entries: &[StoredEntry], opened: &[(Position, Box<dyn OpenedEntry>)]) -> usize {
     let stored: usize = entries.iter().map(|entry| cost(entry.bytes.len())).sum();
     stored + opened.iter().map(|(_, opened)| opened.unpacked_bytes()).sum::<usize>()
 }
 
-/// A read that is under way.
+/// A read-ahead in progress.
 pub(super) struct Ahead {
     from: Position,
-    /// Who is to take what it comes to, by its share's number.
+    /// Id of the connection budget that the read is charged to.
     share: u64,
     read: JoinHandle<Found>,
 }
 
 impl Ahead {
-    /// Begins to read as many entries as were read just now, up to `last`, for filters of these `fields`; `None` if it is not worth it.
+    /// Starts reading up to `max_entries` entries after `last`, for filters that read `fields`. Returns
+    /// `None` if read-ahead would not help or the budget is exhausted.
     pub(super) fn begin(
         subscription: &Arc<Subscription>,
         last: Position,
@@ -56,7 +59,7 @@ impl Ahead {
         let mut held = share.try_read()?;
         let (subscription, from) = (Arc::clone(subscription), next(last));
         let read = tokio::task::spawn_blocking(move || {
-            // What has failed is read again, and says why.
+            // After a failure, the dispatcher repeats the read and reports the error.
             let entries = subscription.read(from, max_entries, MAX_READ_BYTES).unwrap_or_default();
             let decoder = &*subscription.topic.engine.decoder;
             let open = |entry: &StoredEntry| Some((entry.position, decoder.open_ahead(&entry.bytes)?));
@@ -69,13 +72,13 @@ impl Ahead {
         Some(Self { from, share: share.id(), read })
     }
 
-    /// Whether it reads what is wanted now, for somebody who can take it.
+    /// Returns whether this read matches `work` and is charged to the connection of an available consumer.
     pub(super) fn suits(&self, work: &Work, shares: &[Share]) -> bool {
         matches!(work, Work::Read { from, .. } if *from == self.from)
             && shares.iter().any(|share| share.id() == self.share)
     }
 
-    /// What it came to; `None` if that is nothing.
+    /// Waits for the read. Returns `None` if it produced no entries.
     pub(super) async fn end(self) -> Option<Found> {
         self.read.await.ok().filter(|found| !found.entries.is_empty())
     }

@@ -1,4 +1,4 @@
-//! What its filters would make of a subscription's backlog, without delivering any of it.
+//! Backlog analysis: evaluates a subscription's backlog as a dry run, without delivering it.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -21,51 +21,52 @@ use crate::decoder::MessageHash;
 use crate::error::BrokerError;
 use crate::viewing::Whose;
 
-/// How many entries one analysis looks at. Pulsar: `subscriptionBacklogScanMaxEntries`.
+/// Maximum number of entries per analysis. Pulsar: `subscriptionBacklogScanMaxEntries`.
 const MAX_ENTRIES: u64 = 10_000;
 
-/// How long one takes. Clients wait for a minute.
+/// Time limit of one analysis. Clients wait for one minute.
 const LONGEST: Duration = Duration::from_secs(30);
 
-/// What would become of a backlog. A message that a filter breaks on, and that would be judged again, counts as
+/// The predicted outcome of filtering a backlog. A message that would be withheld and retried counts as
 /// rescheduled.
 ///
-/// Source of the names: Pulsar's `AnalyzeSubscriptionBacklogResult`.
+/// Field names follow Pulsar's `AnalyzeSubscriptionBacklogResult`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BacklogAnalysis {
-    /// Entries that are not acknowledged, or not all of them.
+    /// Entries that are not fully acknowledged.
     pub entries: u64,
-    /// Their messages that are not.
+    /// Unacknowledged messages in those entries.
     pub messages: u64,
-    /// Entries without a message that would be delivered or judged again.
+    /// Entries in which no message would be delivered or evaluated again.
     pub filter_rejected_entries: u64,
-    /// Entries of which something would be delivered.
+    /// Entries in which at least one message would be delivered.
     pub filter_accepted_entries: u64,
-    /// Entries of which nothing would be delivered, and something judged again.
+    /// Entries in which no message would be delivered and at least one would be evaluated again.
     pub filter_rescheduled_entries: u64,
-    /// Messages that would be acknowledged.
+    /// Messages that would be acknowledged without delivery.
     pub filter_rejected_messages: u64,
     /// Messages that would be delivered.
     pub filter_accepted_messages: u64,
-    /// Messages that would be judged again.
+    /// Messages that would be evaluated again.
     pub filter_rescheduled_messages: u64,
-    /// It ended before the backlog did: clients ask on behind `last_message_id`.
+    /// Whether the analysis stopped before the end of the backlog. Clients then continue after
+    /// `last_message_id`.
     pub aborted: bool,
-    /// The first entry, as `ledger:entry`.
+    /// The first entry analysed, as `ledger:entry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_message_id: Option<String>,
-    /// The last one.
+    /// The last entry analysed, as `ledger:entry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_message_id: Option<String>,
 }
 
-/// What would become of the messages of an entry.
+/// The predicted outcomes for the messages of one entry.
 #[derive(Clone, Copy)]
 struct Fate {
     asked: u64,
     accepted: u64,
-    /// Judged again.
+    /// Messages that would be evaluated again.
     again: u64,
 }
 
@@ -98,7 +99,7 @@ impl BacklogAnalysis {
 }
 
 impl Subscription {
-    /// The `nth` entry, from 1 on, that is not acknowledged, or not all of it. Blocks on the disk.
+    /// Returns the `nth` entry, counted from 1, that is not fully acknowledged. Blocks on disk I/O.
     pub(crate) fn nth_open(&self, nth: u64) -> Result<Option<StoredEntry>, BrokerError> {
         let topic = &self.topic;
         let cursor = self.window.lock().cursor();
@@ -117,27 +118,27 @@ impl Subscription {
         }
     }
 
-    /// The last entry up to `end` of which the filters let something through, now or later, and where that ends: judged from the
-    /// end backwards, for nobody. Blocks on the disk and on filters.
+    /// Finds the last entry up to `end` with a message that is deliverable now or later, and that entry's
+    /// extent. Evaluates backwards from `end` as a dry run. Blocks on disk I/O and on filters.
     ///
     /// # Errors
-    /// When there is none among [`MAX_ENTRIES`], or the filters cannot be called.
+    /// Fails if there is no such entry within [`MAX_ENTRIES`], or the filters cannot be called.
     pub(crate) fn last_let_through(
         &self,
         worker: &mut Worker,
         end: Position,
     ) -> Result<LetThrough, BrokerError> {
-        /// So many entries are judged before those that lie before them.
+        /// Entries evaluated per backward step.
         const STEP: u64 = 256;
         let chain = self.chain().map(|chain| chain.pin());
         let keys = self.window.lock().only_keys();
         if chain.is_none() && keys.is_none() {
-            return Err(BrokerError::NotAllowed("no filter judges any more".to_owned()));
+            return Err(BrokerError::NotAllowed("the subscription no longer has a filter".to_owned()));
         }
         let mut looked_at = 0;
         let ledgers = self.topic.log.ledgers(self.topic.id)?;
         for ledger in ledgers.into_iter().rev().filter(|ledger| ledger.ledger <= end.ledger) {
-            // Entries of a ledger have no gaps; a cursor may stand behind all of them.
+            // Entry ids within a ledger have no gaps. `end` may be past the ledger's last entry.
             let at = |entry| Position { ledger: ledger.ledger, entry };
             let mut up_to = ledger.holds.entries;
             if ledger.ledger == end.ledger {
@@ -147,7 +148,7 @@ impl Subscription {
                 let first = up_to.saturating_sub(STEP);
                 looked_at += up_to - first;
                 if looked_at > MAX_ENTRIES {
-                    return Err(BrokerError::TooSlow("the last message lies too far behind".to_owned()));
+                    return Err(BrokerError::TooSlow("the last deliverable message is too far from the end of the topic".to_owned()));
                 }
                 let found =
                     self.last_let_through_of(worker, chain.as_ref(), keys.as_ref(), at(first)..at(up_to))?;
@@ -160,7 +161,7 @@ impl Subscription {
         Ok(None)
     }
 
-    /// The same of the entries of a range.
+    /// Finds the last deliverable entry within `range`.
     fn last_let_through_of(
         &self,
         worker: &mut Worker,
@@ -187,8 +188,8 @@ impl Subscription {
         Ok(found)
     }
 
-    /// Judges what is not acknowledged, from `from` on or from the beginning, for nobody. Blocks on the disk and on
-    /// filters.
+    /// Evaluates the unacknowledged messages as a dry run, starting at `from` or at the mark-delete position.
+    /// Blocks on disk I/O and on filters.
     pub(crate) fn analyze(
         &self,
         worker: &mut Worker,
@@ -200,7 +201,8 @@ impl Subscription {
         let mut at = from.max(cursor.mark_delete.map(next)).unwrap_or(Position { ledger: 0, entry: 0 });
         let (known, whose) = (Snapshot::of(cursor), self.whose());
         let (mut found, began) = (BacklogAnalysis::default(), Instant::now());
-        // What becomes of the first piece of a message becomes of all. If that lies before, they are judged by themselves.
+        // All chunks of a message share the first chunk's outcome. If the first chunk precedes the range,
+        // each is evaluated separately.
         let mut said: HashMap<MessageHash, Option<Fate>> = HashMap::new();
         let decoder = &*topic.engine.decoder;
         let reads_payloads = chain.as_ref().is_some_and(|chain| chain.reads().contains(&Field::Payload));
@@ -252,10 +254,10 @@ impl Subscription {
     }
 }
 
-/// Has messages judged for people who ask.
+/// Evaluates messages as a dry run.
 ///
 /// # Errors
-/// When the filters cannot be called: why.
+/// Fails with the reason if the filters cannot be called.
 fn judged_by(
     worker: &mut Worker,
     chain: Option<&Pinned>,
@@ -264,7 +266,7 @@ fn judged_by(
 ) -> Result<Vec<Judged>, BrokerError> {
     let batch = judge(worker, For::People, chain, whose, tasks);
     match batch.paused {
-        Some(paused) => Err(BrokerError::NotAllowed(format!("nothing can be judged: {}", paused.reason))),
+        Some(paused) => Err(BrokerError::NotAllowed(format!("cannot evaluate messages: {}", paused.reason))),
         None => Ok(batch.judged),
     }
 }

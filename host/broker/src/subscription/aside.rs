@@ -1,9 +1,9 @@
-//! Messages that are set aside for a subscription because they were tried in vain too often: what is said of
-//! each, and which of them the disk does not know yet.
+//! Quarantine state of a subscription: the cause recorded for each message, and the row changes that are not
+//! persisted yet.
 //!
-//! Set aside, a message is done as far as the cursor is concerned. Its row is written in one batch with the
-//! cursor that goes past it, and taken away in one batch with the cursor that holds it open again; until such a
-//! batch is written, what is to become of the row is remembered here, and each further try brings it along.
+//! The cursor treats a quarantined message as acknowledged. Its row is written atomically with the cursor
+//! that moves past it, and deleted atomically with the cursor that reopens it. Until such a write succeeds,
+//! the row change stays here and is included in every attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,31 +14,31 @@ use weir_store::{MessagePlace, Position, Row, RowChanges};
 use super::cursor::Target;
 use super::window::Wait;
 
-/// So many rows wait to be written, at most, of some 300 bytes each and never more than 2.5 KiB: while the disk
-/// takes nothing, no further message is set aside.
+/// Maximum number of unpersisted row changes. A row takes about 300 bytes and at most 2.5 KiB. At the limit,
+/// no further message is quarantined until the store accepts writes again.
 const MAX_UNWRITTEN: usize = 8192;
 
-/// Why a message is withheld.
+/// The reason why a message is withheld or quarantined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// A filter broke on it, judged alone.
+    /// A filter failed on the message when it was evaluated alone.
     Broke(Arc<Failure>),
-    /// Its entry cannot be opened, or not be cut.
+    /// The entry cannot be decoded or rewritten.
     Unreadable(Arc<str>),
-    /// This filter has put it off again and again.
+    /// This filter rescheduled the message repeatedly.
     PutOff(FilterVersion),
-    /// It was not its turn: others of its batch took all the time that there was.
+    /// The filter was not called, for example because other messages of the batch used up the time.
     NotTried,
 }
 
-/// What a row says of an entry that cannot be read, where others name how a filter broke.
+/// Row kind for an entry that cannot be decoded. Other rows hold the kind of filter failure.
 const UNREADABLE: &str = "unreadable";
 
-/// … and of one that is put off.
+/// Row kind for a message that was rescheduled too often.
 const PUT_OFF: &str = "rescheduled";
 
 impl Cause {
-    /// Of what a chain withholds.
+    /// Classifies the failure for which a chain withheld a message.
     pub(crate) fn of(failure: &Arc<Failure>) -> Self {
         match **failure {
             Failure::Broke { .. } => Self::Broke(Arc::clone(failure)),
@@ -49,7 +49,8 @@ impl Cause {
         }
     }
 
-    /// Of a message that has waited too often; `None` if it waits for its time only.
+    /// Returns the cause to record if a waiting message is quarantined, or `None` if this kind of wait never
+    /// leads to quarantine.
     pub(crate) fn to_set_aside(wait: &Wait) -> Option<Self> {
         match wait {
             Wait::Early(_) | Wait::Unasked(_) | Wait::Behind => None,
@@ -58,12 +59,13 @@ impl Cause {
         }
     }
 
-    /// Whether the message itself has failed.
+    /// Returns whether the message itself failed, so that the attempt counts towards quarantine.
     pub(crate) fn is_a_try(&self) -> bool {
         !matches!(self, Self::NotTried)
     }
 
-    /// The row of a message that is set aside at this moment; times are in milliseconds since 1970.
+    /// Builds the row for a message that is being quarantined. Times are in milliseconds since the Unix
+    /// epoch.
     pub(crate) fn row(&self, messages: u32, since: u64, at: u64, times: u32) -> Row {
         let mut row = Row {
             messages,
@@ -98,7 +100,7 @@ impl Cause {
                     row.version.clone_from(&identity.version);
                     row.sha256.clone_from(&identity.sha256);
                 }
-                row.reason = "it has put the message off once more".to_owned();
+                row.reason = "the filter rescheduled the message again".to_owned();
             }
             Self::NotTried => {}
         }
@@ -106,26 +108,26 @@ impl Cause {
     }
 }
 
-/// How many rows there are, and what of them is not written.
+/// The number of quarantine rows, and their unpersisted changes.
 #[derive(Debug, Default)]
 pub(crate) struct Aside {
     rows: usize,
-    /// What is to become of a row, and the cursor's version that it belongs to.
+    /// The pending change of each row, with the cursor version that it belongs to.
     changes: BTreeMap<MessagePlace, (u64, Option<Row>)>,
 }
 
 impl Aside {
-    /// With the rows on the disk that count, and those that do not.
+    /// Restores the state from the number of valid rows on disk. The `stale` rows are scheduled for deletion.
     pub(crate) fn resume(rows: usize, stale: impl IntoIterator<Item = MessagePlace>, version: u64) -> Self {
         Self { rows, changes: stale.into_iter().map(|place| (place, (version, None))).collect() }
     }
 
-    /// How many messages are set aside.
+    /// Returns the number of quarantined messages.
     pub(crate) fn rows(&self) -> usize {
         self.rows
     }
 
-    /// Whether one more may be.
+    /// Returns whether another message can be quarantined.
     pub(crate) fn has_room(&self, most: usize) -> bool {
         self.rows < most && self.changes.len() < MAX_UNWRITTEN
     }
@@ -135,31 +137,30 @@ impl Aside {
         self.changes.insert(place, (version, Some(row)));
     }
 
-    /// The row is to go.
+    /// Schedules a row for deletion.
     pub(crate) fn remove(&mut self, place: MessagePlace, version: u64) {
         self.rows = self.rows.saturating_sub(1);
         self.changes.insert(place, (version, None));
     }
 
-    /// What the next write of the cursor has to bring along.
+    /// Returns the row changes that the next cursor write must include.
     pub(crate) fn unwritten(&self) -> RowChanges {
         self.changes.iter().map(|(place, (_, row))| (*place, row.clone())).collect()
     }
 
-    /// The cursor is written as of this version.
+    /// Records that the cursor has been persisted at `version`.
     pub(crate) fn written(&mut self, version: u64) {
         self.changes.retain(|_, (of, _)| *of > version);
     }
 
-    /// Of rows that were read from the disk behind `after`, at most `limit`: those that are still to be there,
-    /// with those that are not written yet.
+    /// Applies the pending changes to a page of at most `limit` rows that was read from disk after `after`.
     pub(crate) fn overlay(
         &self,
         read: Vec<(MessagePlace, Row)>,
         after: Option<MessagePlace>,
         limit: usize,
     ) -> Vec<(MessagePlace, Row)> {
-        // Beyond the last one of a full page nothing was read, so nothing is said.
+        // Rows after the end of a full page were not read, so ignore the changes there.
         let end = read.last().filter(|_| read.len() >= limit).map(|(last, _)| *last);
         let mut rows: BTreeMap<MessagePlace, Row> = read.into_iter().collect();
         for (place, (_, row)) in &self.changes {
@@ -174,7 +175,7 @@ impl Aside {
         rows.into_iter().collect()
     }
 
-    /// The same of the rows of one entry.
+    /// Applies the pending changes to the rows of one entry.
     pub(crate) fn overlay_entry(
         &self,
         read: Vec<(MessagePlace, Row)>,
@@ -191,8 +192,8 @@ impl Aside {
         rows.into_iter().collect()
     }
 
-    /// The cursor was moved to `target`: messages from there on leave quarantine and are delivered again.
-    /// `on_disk` are the rows that the disk has.
+    /// Handles a seek to `target`: messages from there onwards leave quarantine and are delivered again.
+    /// `on_disk` lists the persisted rows.
     pub(crate) fn seek(&mut self, target: &Target, on_disk: BTreeSet<MessagePlace>, version: u64) {
         let mut all = on_disk;
         for (place, (_, row)) in &self.changes {

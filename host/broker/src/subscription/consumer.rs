@@ -1,4 +1,4 @@
-//! What a client has of a subscription: what it is sent, and what it says of that.
+//! The consumer API: deliveries, permits, acknowledgements and redelivery.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,55 +15,59 @@ use crate::budget::Held;
 use crate::error::BrokerError;
 use crate::topic::{End, Topic};
 
-/// An entry on its way to a consumer.
+/// An entry to be sent to a consumer.
 #[derive(Debug)]
 pub struct Delivery {
-    /// The id that the client acknowledges: where the entry lies, or an [alias](crate::is_alias).
+    /// The id that the client acknowledges: the entry's position or an [alias](crate::is_alias).
     pub position: Position,
-    /// How often its consumer asked for it to be delivered again.
+    /// The number of times that a consumer has requested redelivery.
     pub redelivery_count: u32,
-    /// What its client had counted to when it last asked for everything again. It drops what was on its way then, which
-    /// would come out of order: a cumulative acknowledgement of that would cover messages that it has thrown away.
-    /// `None` where consumers share. Source: Pulsar `CommandMessage.consumer_epoch`.
+    /// The consumer's epoch at its last request to redeliver everything, or `None` on Shared and Key_Shared
+    /// subscriptions. The client drops deliveries from earlier epochs: they would be out of order, and a
+    /// cumulative acknowledgement of one would cover messages that the client has discarded. Source: Pulsar
+    /// `CommandMessage.consumer_epoch`.
     pub consumer_epoch: Option<u64>,
-    /// The producer's bytes; or, if a filter has removed messages, the batch [masked or rewritten](PartialBatches).
+    /// The producer's bytes, or the [masked or rewritten](PartialBatches) batch if a filter has removed
+    /// messages.
     pub entry: Bytes,
-    /// How many messages the client shows.
+    /// The number of messages that the client passes to the application.
     pub messages: u32,
-    /// The indexes of those messages, if `entry` has others, too (`ack_set`).
+    /// The batch indexes of those messages, if `entry` also contains others.
     pub left: Option<Arc<[u32]>>,
     pub(super) part: Part,
-    /// The messages that the client's batch indexes count.
+    /// The stored messages to which the client's batch indexes refer.
     pub(super) counted: Indexes,
     pub(super) permits: u32,
-    /// What it takes of its connection's share: to be dropped when the bytes are written.
+    /// The entry's share of the connection budget. Drop it once the bytes are written.
     pub held: Held,
 }
 
-/// Which acknowledgement.
+/// The acknowledgement type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckKind {
-    /// These positions.
+    /// Acknowledges the given positions.
     Individual,
-    /// Everything that was delivered up to the position. On shared and key-shared subscriptions it does nothing,
-    /// as Pulsar's.
+    /// Acknowledges everything delivered up to the position. As in Pulsar, it is ignored on Shared and
+    /// Key_Shared subscriptions.
     Cumulative,
 }
 
-/// One acknowledged position, as the client sees the entry (indexes count in what it was delivered).
+/// The acknowledgement of one entry. Batch indexes refer to the entry as it was delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// Which entry.
+    /// The entry's id.
     pub position: Position,
-    /// The batch indexes that are still to be acknowledged; `None`: the whole entry is.
+    /// The batch indexes that remain unacknowledged, or `None` if the whole entry is acknowledged.
     pub unacked: Option<Vec<u32>>,
-    /// How many messages the client says the batch has, if it says so: that tells a masked batch from a rewritten one.
+    /// The batch size reported by the client, if any. It distinguishes a masked batch from a rewritten one.
     pub batch_size: Option<u32>,
 }
 
-/// A consumer: what its client asks of the subscription. Dropping it closes the consumer: what it had not
-/// acknowledged is delivered to others, or to the next. One that the broker has closed still keeps a
-/// subscription that is not durable, so that who was closed by a seek finds it where the seek has put it.
+/// A consumer's handle for requests to its subscription.
+///
+/// Dropping it closes the consumer, and its unacknowledged messages are redelivered to other consumers. A
+/// handle that the broker has closed still keeps a non-durable subscription alive, so that a client closed by
+/// a seek reconnects at the new position.
 pub struct Consumer {
     pub(super) topic: Arc<Topic>,
     pub(super) subscription: Arc<Subscription>,
@@ -72,7 +76,7 @@ pub struct Consumer {
     pub(super) batches: PartialBatches,
 }
 
-/// The other half of a [`Consumer`]: the entries for it.
+/// The stream of entries for a [`Consumer`].
 pub struct Deliveries {
     pub(super) subscription: Arc<Subscription>,
     pub(super) id: u64,
@@ -81,21 +85,22 @@ pub struct Deliveries {
 }
 
 impl Deliveries {
-    /// Whether its consumer is the one that gets everything, on a failover subscription; told anew each time that
-    /// changes. `None` on others.
+    /// Returns a receiver that tracks whether this is the active consumer of a Failover subscription. The
+    /// value is `None` for other subscription types.
     pub fn active(&self) -> watch::Receiver<Option<bool>> {
         self.active.clone()
     }
 
-    /// The next delivery; `None` once the consumer is closed: dropped, or by the broker (topic or
-    /// subscription deleted, seek, drain), when the client has to be told. Cancel-safe.
+    /// Returns the next delivery, or `None` once the consumer is closed. It is closed by dropping it, or by
+    /// the broker on a topic or subscription deletion, a seek or a drain; in that case the caller must notify
+    /// the client. Cancel-safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         loop {
             let taken = self.subscription.window.lock().take(self.id);
             match taken {
                 Err(window::Closed) => return None,
                 Ok(Some(delivery)) => {
-                    // There is room in the queue again.
+                    // The queue has space again.
                     self.subscription.wake.notify_one();
                     return Some(delivery);
                 }
@@ -104,43 +109,44 @@ impl Deliveries {
         }
     }
 
-    /// Whether there are no more because the topic was deleted. Waits for the end of that, if it is under way.
+    /// Returns whether the stream ended because the topic was deleted. Waits for a deletion in progress to
+    /// finish.
     pub async fn is_topic_deleted(&self) -> bool {
         let mut end = self.subscription.topic.end.subscribe();
         let ended = end.wait_for(|end| *end != End::Deleting).await;
-        // The sender lives as long as the topic, and so as the subscription.
+        // The topic owns the sender and outlives the subscription.
         ended.is_ok_and(|end| *end == End::Deleted)
     }
 }
 
 impl Consumer {
-    /// Its name.
+    /// Returns the consumer name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether this is its topic, and not a later one of the same name.
+    /// Returns whether the consumer belongs to this topic, as opposed to another one of the same name.
     pub fn consumes(&self, topic: &Topic) -> bool {
         self.topic.core().id == topic.core().id
     }
 
-    /// The subscription's name.
+    /// Returns the subscription name.
     pub fn subscription(&self) -> &str {
         &self.subscription.name
     }
 
-    /// Lets the broker send this many more messages.
+    /// Grants the broker permits to send more messages.
     pub fn flow(&self, permits: u32) {
         self.subscription.window.lock().flow(self.id, permits);
         self.subscription.wake.notify_one();
     }
 
-    /// Acknowledges; done in memory when this is called, and the future resolves once the cursor would
-    /// survive the end of the process. Unknown positions and indexes are ignored.
+    /// Acknowledges messages. The call applies them in memory, and the future resolves once the cursor would
+    /// survive a process exit. Unknown positions and indexes are ignored.
     ///
     /// # Errors
-    /// When the store cannot write, and when the consumer has been closed: nothing is acknowledged then, and
-    /// what it had will be delivered again.
+    /// Fails if the store cannot be written. Also fails if the consumer is closed, in which case nothing is
+    /// acknowledged and its messages are redelivered.
     pub fn acknowledge(
         &self,
         kind: AckKind,
@@ -154,62 +160,66 @@ impl Consumer {
         }
     }
 
-    /// Asks for these entries again, or for all that are not acknowledged. On an exclusive subscription
-    /// it is always all, so that their order is kept.
+    /// Requests redelivery of the given entries, or of all unacknowledged ones. An Exclusive or Failover
+    /// subscription always redelivers all, to preserve their order.
     pub fn redeliver(&self, positions: Option<&[Position]>) {
         self.subscription.window.lock().redeliver(self.id, positions);
         self.subscription.wake.notify_one();
     }
 
-    /// Asks for all that is not acknowledged again, under another [epoch](Delivery::consumer_epoch).
+    /// Requests redelivery of all unacknowledged entries under a new [epoch](Delivery::consumer_epoch).
     pub fn begin_epoch(&self, epoch: u64) {
         self.subscription.window.lock().begin_epoch(self.id, epoch);
         self.subscription.wake.notify_one();
     }
 
-    /// Its client is through with it, and has not just lost its connection: whoever comes under its name next is another one.
+    /// Records that the client closed the consumer deliberately, rather than losing its connection. The next
+    /// consumer with this name is treated as a different one.
     pub fn end(&self) {
         self.subscription.window.lock().forget_recipient(self.id, &self.name);
         self.subscription.dirty.notify_one();
     }
 
-    /// Whether the broker has closed it; see [`Deliveries::next`].
+    /// Returns whether the broker has closed the consumer. See [`Deliveries::next`].
     pub fn is_closed(&self) -> bool {
         !self.subscription.window.lock().seats.contains_key(&self.id)
     }
 
-    /// Moves the cursor, durably, and closes all consumers of the subscription: their clients come again.
+    /// Moves the cursor durably and closes all consumers of the subscription, whose clients then reconnect.
     ///
     /// # Errors
-    /// When the store cannot read or write, or the subscription has ended; nothing has changed then.
+    /// Fails without any change if the store cannot be read or written, or the subscription is closed.
     pub async fn seek(&self, to: SeekTo) -> Result<(), BrokerError> {
         let is_rewritten = self.batches == PartialBatches::Rewritten && self.subscription.chain().is_some();
         let to = match to {
-            // Its client skips by index itself, in the batch that it is sent: that must not begin later than before.
+            // The client skips to the index itself, counting in the rewritten batch, so the broker must not
+            // skip messages too.
             SeekTo::Message(place) if is_rewritten => SeekTo::Position(place.position),
             other => other,
         };
         self.subscription.seek(to).await
     }
 
-    /// The topic's ends; `None` while it has no entry. Where filters judge, what they reject is not there; what is withheld
-    /// or put off is, as it may be delivered yet. This may take ten seconds.
+    /// Returns the topic's first and last entries, or `None` if it is empty. Filtered-out messages are
+    /// excluded. Withheld and rescheduled messages are included, because they may still be delivered. The
+    /// call can take up to ten seconds.
     ///
     /// # Errors
-    /// When the store cannot read.
+    /// Fails if the store cannot be read.
     pub fn ends(&self) -> impl Future<Output = Result<Option<Ends>, BrokerError>> + Send + use<> {
         Arc::clone(&self.subscription).ends(self.batches)
     }
 
-    /// Everything up to here is acknowledged or rejected; `None` before the first entry.
+    /// Returns the position up to which every message is acknowledged or filtered out, or `None` before the
+    /// first entry.
     pub fn mark_delete(&self) -> Option<Position> {
         self.subscription.window.lock().mark_delete()
     }
 
-    /// Deletes the subscription, and closes this consumer. With `force` the others are closed, too.
+    /// Deletes the subscription and closes this consumer. With `force`, also closes the other consumers.
     ///
     /// # Errors
-    /// When it has other consumers and `force` is false: [`BrokerError::InUse`].
+    /// Returns [`BrokerError::InUse`] if there are other consumers and `force` is false.
     pub async fn unsubscribe(&self, force: bool) -> Result<(), BrokerError> {
         self.topic.drop_subscription(&self.subscription.name, Some(self.id), force).await
     }

@@ -1,4 +1,4 @@
-//! The cursor's lasting part: writing it down, and moving it.
+//! Cursor persistence: the writer task and durable seeks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,14 +12,15 @@ use super::{Subscription, naming};
 use crate::error::BrokerError;
 use crate::trouble::Troubled;
 
-/// Between two writes of a cursor: acknowledgements that come meanwhile share one. An acknowledgement
-/// after a quiet time is written at once.
+/// Minimum time between cursor writes. Acknowledgements that arrive in between share one write; the first one
+/// after an idle period is written immediately.
 const WRITE_PAUSE: Duration = Duration::from_millis(10);
 
-/// After a write that failed.
+/// Delay before a failed write is retried.
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
-/// Where reading goes on behind an entry. The store gives the next one that there is.
+/// Returns the position at which to continue reading after an entry. The store skips to the next existing
+/// entry.
 pub(crate) fn next(position: Position) -> Position {
     match position.entry.checked_add(1) {
         Some(entry) => Position { entry, ..position },
@@ -27,7 +28,7 @@ pub(crate) fn next(position: Position) -> Position {
     }
 }
 
-/// The position that a cursor stands at when `position` is the next to be read; `None`: at the beginning.
+/// Returns the mark-delete position at which `position` is read next, or `None` for the start of the topic.
 pub(crate) fn before(position: Position) -> Option<Position> {
     match position.entry.checked_sub(1) {
         Some(entry) => Some(Position { entry, ..position }),
@@ -35,16 +36,16 @@ pub(crate) fn before(position: Position) -> Option<Position> {
     }
 }
 
-/// Where a seek puts a cursor.
+/// The cursor state after a seek.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub mark_delete: Option<Position>,
-    /// The next entry and its messages from the seek's index on, if the seek ends within a batch.
+    /// If the seek targets a message within a batch, that entry and its indexes from the target onwards.
     pub within: Option<(Position, Vec<u32>)>,
 }
 
 impl Target {
-    /// Whether a message lies before the target.
+    /// Returns whether a message precedes the target.
     pub(crate) fn skips(&self, place: MessagePlace) -> bool {
         let is_skipped_within = |(position, rest): &(Position, Vec<u32>)| {
             *position == place.position && !rest.contains(&place.index)
@@ -53,7 +54,7 @@ impl Target {
     }
 }
 
-/// How far the cursor has been written.
+/// The progress of the cursor writer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Written {
     version: u64,
@@ -61,8 +62,7 @@ pub(crate) struct Written {
     ended: bool,
 }
 
-/// Writes the subscription's cursor down whenever it has changed, until the subscription stops; then once
-/// more.
+/// Persists the cursor whenever it changes, and once more when the subscription stops.
 pub(crate) async fn keep_written(subscription: Arc<Subscription>) {
     let mut written = 0;
     let mut trouble = Troubled::new(&subscription.topic.engine.unwritten_cursors);
@@ -82,7 +82,7 @@ pub(crate) async fn keep_written(subscription: Arc<Subscription>) {
             match write(&subscription).await {
                 (version, Ok(())) => {
                     if let Some(stood) = trouble.worked() {
-                        tracing::info!(failures = stood.failures, "cursors are written again");
+                        tracing::info!(failures = stood.failures, "cursor writes have recovered");
                     }
                     written = version;
                     subscription.written.send_modify(|state| state.version = version);
@@ -92,7 +92,8 @@ pub(crate) async fn keep_written(subscription: Arc<Subscription>) {
                         tracing::warn!(
                             topic = %subscription.topic.name, subscription = subscription.name, %error,
                             cursors = stands.troubled, failures = stands.failures,
-                            "cursor not written; trying again, and telling once a minute while any fails"
+                            "failed to persist cursor; retrying (logged once a minute while any \
+                                 cursor fails)"
                         );
                     }
                     subscription.written.send_modify(|state| state.failed = Some((version, error)));
@@ -119,19 +120,20 @@ async fn pause(subscription: &Subscription, how_long: Duration, stopping: bool) 
     }
 }
 
-/// Writes the cursor as it is; gives back its version.
+/// Persists the current cursor and returns its version.
 async fn write(subscription: &Arc<Subscription>) -> (u64, Result<(), BrokerError>) {
     let writing = Arc::clone(subscription);
     let write = move || {
         let deleted = writing.deleted.lock();
-        // Not before: a seek that is written meanwhile would be written over with what was before it.
+        // Take the snapshot only under `deleted`, or it could overwrite a concurrent seek with older state.
         let (version, needed, cursor, rows) = {
             let window = writing.window.lock();
             (window.version(), window.needed(), window.cursor(), window.unwritten_rows())
         };
         let mut done = if *deleted { Ok(()) } else { writing.put(&cursor, &rows) };
         if done.is_ok() && needed > writing.written.borrow().version {
-            // Losing an acknowledgement causes a duplicate; losing what decides its meaning could lose a message.
+            // Sync this version: a lost acknowledgement only causes a duplicate, but losing the state that
+            // gives acknowledgements their meaning could lose a message.
             done = writing.topic.engine.records.sync().map_err(BrokerError::from);
         }
         if done.is_ok() {
@@ -145,10 +147,10 @@ async fn write(subscription: &Arc<Subscription>) -> (u64, Result<(), BrokerError
     })
 }
 
-/// Moves the cursor: on disk first, so that a failure leaves it where it was.
+/// Moves the cursor. The store is updated first, so that a failure leaves the cursor unchanged.
 ///
 /// # Errors
-/// When it cannot be written, or the subscription has ended.
+/// Fails if the cursor cannot be written or the subscription is closed.
 pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> Result<(), BrokerError> {
     let work = move || {
         let deleted = subscription.deleted.lock();
@@ -160,8 +162,8 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> 
             let window = subscription.window.lock();
             (window.version(), window.unwritten_rows(), window.cursor_at(target.mark_delete))
         };
-        // What comes again by itself is not set aside any more. Rows of it that the disk has are taken away
-        // afterwards: until then the cursor is what counts.
+        // Messages that the seek reopens leave quarantine. Their persisted rows are deleted afterwards; until
+        // then, the cursor takes precedence over them.
         rows.retain(|place, row| row.is_none() || target.skips(*place));
         cursor.filtered = cursor.filtered.map(|filtered| Filtered { deferred_up_to: None, ..filtered });
         cursor.partly.extend(target.within.clone());
@@ -182,7 +184,7 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> 
                     }
                     window.seek(&target, on_disk);
                 }
-                // A write that failed may be found later all the same.
+                // A failed write may still have reached the disk.
                 Err(_) => window.rewrite(),
             }
         }
@@ -195,7 +197,7 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> 
 }
 
 impl Subscription {
-    /// Blocks on the disk; `deleted` is to be held.
+    /// Writes the cursor and its row changes. The caller must hold `deleted`. Blocks on disk I/O.
     fn put(&self, cursor: &CursorState, rows: &RowChanges) -> Result<(), BrokerError> {
         let (engine, topic) = (&self.topic.engine, &self.topic);
         if !rows.is_empty() {
@@ -210,7 +212,7 @@ impl Subscription {
         Ok(())
     }
 
-    /// Where the messages lie that the disk has rows of. Blocks on the disk.
+    /// Returns the positions of the messages that have persisted quarantine rows. Blocks on disk I/O.
     fn row_places(&self) -> Result<BTreeSet<MessagePlace>, BrokerError> {
         let places = self.topic.engine.records.row_places(self.topic.id, &self.name)?;
         Ok(places.into_iter().collect())
@@ -221,7 +223,8 @@ impl Subscription {
     }
 }
 
-/// Resolves when the cursor on disk says what it has to before clients get more: at once, nearly always.
+/// Resolves once the cursor state that must be durable before further deliveries has been persisted. It
+/// nearly always resolves immediately.
 pub(crate) async fn before_sending(subscription: &Arc<Subscription>) -> Result<(), BrokerError> {
     let version = subscription.window.lock().note_sending();
     if !subscription.durable || subscription.written.borrow().version >= version {
@@ -231,14 +234,14 @@ pub(crate) async fn before_sending(subscription: &Arc<Subscription>) -> Result<(
     written(Arc::clone(subscription), version).await
 }
 
-/// Resolves when the task that writes the cursor has come to its end.
+/// Resolves when the cursor writer task has ended.
 pub(crate) async fn ended(subscription: &Subscription) {
-    // The sender is the subscription's, so it is there.
+    // The subscription owns the sender, so the channel cannot close.
     let mut states = subscription.written.subscribe();
     let _never_closed = states.wait_for(|state| state.ended).await;
 }
 
-/// Resolves when the cursor has been written at least as of `version`.
+/// Resolves when the cursor has been persisted at `version` or later.
 pub(crate) async fn written(subscription: Arc<Subscription>, version: u64) -> Result<(), BrokerError> {
     let mut states = subscription.written.subscribe();
     let reached = |state: &Written| {
@@ -249,7 +252,7 @@ pub(crate) async fn written(subscription: Arc<Subscription>, version: u64) -> Re
     match &state.failed {
         _ if state.version >= version => Ok(()),
         Some((at, error)) if *at >= version => Err(error.clone()),
-        // It ended: deleted, or drained before this acknowledgement came.
+        // The writer has ended: the subscription was deleted or drained before this acknowledgement.
         _ => Err(subscription.ended()),
     }
 }

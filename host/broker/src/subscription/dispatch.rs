@@ -1,8 +1,7 @@
-//! The task that moves a subscription's entries: read a batch, judge it, hand it out.
+//! The dispatcher: a task that reads a batch of entries, evaluates it, and dispatches it to consumers.
 //!
-//! One task for each loaded subscription. While it has nothing to do it waits and costs its memory only,
-//! some hundred bytes. While it works it holds at most two batches of entries beside what is queued for
-//! consumers, and a third one where filters reject nearly all.
+//! There is one task per loaded subscription. An idle task costs a few hundred bytes. An active one holds at
+//! most two batches in addition to the consumers' queues, or three if filters reject nearly everything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,54 +26,56 @@ use crate::opened::{Opened, Sharers};
 use crate::passing::Inbox;
 use crate::scans::Scan;
 
-/// Entries that one read takes; more where filters reject nearly all.
+/// Maximum entries per read. The read size grows beyond this if filters reject nearly everything.
 pub(crate) const MAX_READ_ENTRIES: usize = 256;
 
-/// Bytes that one read takes, after the first entry.
+/// Maximum bytes per read, except that the first entry is always returned.
 pub(crate) const MAX_READ_BYTES: usize = 1024 * 1024;
 
-/// Bytes that one read takes for a filter that may not work, after the first entry: they may be held for long, and others on
-/// the connection wait for the room.
+/// Maximum bytes per read for a filter that may be failing or hung. Such a batch may be held for a long time,
+/// while other consumers on the connection wait for the memory budget.
 const MAX_DOUBTFUL_BYTES: usize = 64 * 1024;
 
-/// Messages that one read takes, after the first entry: what is noted of each outweighs a small one.
+/// Maximum messages per read, except that the first entry is always returned. The bookkeeping for a small
+/// message is larger than the message.
 const MAX_READ_MESSAGES: u64 = 64 * 1024;
 
-/// While delivery is paused, or a filter has put messages off, bindings and extensions are looked at so often: a changed one
-/// is in force at once.
+/// Interval at which bindings and extensions are checked while delivery is paused or messages are
+/// rescheduled, so that a change takes effect promptly.
 pub(super) const PAUSE_POLL: Duration = Duration::from_millis(250);
 
-/// After the store failed to read, or a judging thread panicked.
+/// Delay before a retry after a failed read or a filter worker panic.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// After so long without consumers the cursor says how far entries were sent: the next one has to wait for a write.
+/// Time without consumers after which the cursor records how far entries were sent. The next consumer must
+/// then wait for a cursor write.
 const REST_AFTER: Duration = Duration::from_secs(1);
 
-/// What goes on from one round to the next.
+/// The dispatcher's state between rounds.
 #[derive(Default)]
 pub(super) struct UnderWay {
     pub(super) abandoned: Abandoned,
     ahead: Option<Ahead>,
     scan: Scan,
-    /// What was read ahead for the next round; empty if that reads by itself.
+    /// Entries read ahead for the next round. Empty if that round does its own read.
     entries: Vec<StoredEntry>,
-    /// Those of them that are opened.
+    /// The read-ahead entries that have already been decoded.
     opened: Vec<(Position, Box<dyn OpenedEntry>)>,
-    /// What judged last; `None` if nothing did.
+    /// The filter versions used in the last round, or `None` if it was unfiltered.
     judged_by: Option<Arc<[FilterVersion]>>,
-    /// Tells the topic that something did.
+    /// Registers the subscription as a user of the topic's decoded-entry cache.
     sharers: Option<Sharers>,
 }
 
 impl UnderWay {
-    /// There is nothing to do for now: it holds nothing that others may wait for.
+    /// Releases the read-ahead and the time slice, which other subscriptions may be waiting for.
     pub(super) fn rest(&mut self) {
         self.ahead = None;
         self.scan.rest();
     }
 }
 
-/// Runs until the subscription stops.
+/// Runs the dispatcher until the subscription stops.
 pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
     let mut last = subscription.topic.last.subscribe();
     let mut filters = None;
@@ -157,7 +158,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                     None => turns.read(&shares, &subscription.wake),
                 };
                 let Some(held) = held else {
-                    // Who stands in line holds nothing that others wait for.
+                    // A queued reader must not hold resources that others wait for.
                     under_way.rest();
                     subscription.window.lock().put_down();
                     wait(&subscription, None, None).await;
@@ -179,7 +180,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                     Err(error) => {
                         tracing::warn!(
                             topic = %subscription.topic.name, subscription = subscription.name, %error,
-                            "dispatch failed; trying again"
+                            "dispatch failed; will retry"
                         );
                         let until = Instant::now() + FAILURE_PAUSE;
                         subscription.window.lock().fail(error.to_string(), until);
@@ -190,16 +191,17 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
     }
 }
 
-/// Whether what filters have put off would be judged by others than those, or by none.
+/// Returns whether there are withheld or rescheduled messages, and the chain has changed or been removed
+/// since it had the versions `before`.
 async fn is_judged_otherwise(subscription: &Subscription, before: Option<&Arc<[FilterVersion]>>) -> bool {
     let Some(before) = before.filter(|_| subscription.window.lock().has_put_off()) else { return false };
     let Some(chain) = subscription.chain() else { return true };
-    // A version that is new is configured there, which may take a while.
+    // Pinning configures a new version, which can be slow.
     let now = tokio::task::spawn_blocking(move || Arc::clone(chain.pin().versions())).await;
     now.is_ok_and(|now| now != *before)
 }
 
-/// No consumer takes anything: what has come is lost, unless one of them is only slow.
+/// Drops the pending entries of a non-persistent topic, unless a consumer has permits and is merely slow.
 fn pass_by(subscription: &Subscription, inbox: &Inbox, newest: Option<Position>) {
     let mut window = subscription.window.lock();
     if !window.is_wanted() {
@@ -217,7 +219,7 @@ async fn wait(
 ) {
     let appended = async {
         match last {
-            // The sender lives as long as the topic, and so as the subscription.
+            // The topic owns the sender and outlives the subscription.
             Some(last) => last.changed().await.unwrap_or(()),
             None => std::future::pending().await,
         }
@@ -236,16 +238,16 @@ async fn wait(
     }
 }
 
-/// What is read of the heads of entries, where consumers share them or filters judge.
+/// The metadata read from a batch's entries, for shared or filtered subscriptions.
 #[derive(Default)]
 struct Heads {
-    /// For those who share by key, and readers of some keys.
+    /// Key hashes, for Key_Shared subscriptions and for readers with key hash ranges.
     keys: BTreeMap<Position, KeyHash>,
-    /// For how long an entry is not to be delivered yet.
+    /// The remaining delay of each delayed entry.
     early: BTreeMap<Position, Duration>,
-    /// Entries that are pieces of messages.
+    /// The entries that are chunks.
     pieces: BTreeMap<Position, Piece>,
-    /// What belongs to first ones, where filters read payloads.
+    /// The following chunks of each first chunk, if a filter reads payloads.
     rests: Rests,
 }
 
@@ -277,15 +279,15 @@ impl Heads {
     }
 }
 
-/// What the reading hop came to.
+/// The result of a read.
 enum Read {
-    /// Some of the first message is still to come: it is worth to look again after this time.
+    /// The first message is missing chunks. Retry after this delay.
     Unfinished(Duration),
     Entries(Vec<StoredEntry>, Option<Pinned>, Heads),
     Paused(Paused),
 }
 
-/// Reads, judges and takes up one batch.
+/// Reads and evaluates one batch, and applies the results.
 async fn round(
     subscription: &Arc<Subscription>,
     work: Work,
@@ -322,7 +324,7 @@ async fn round(
                 return Ok(());
             }
             Read::Unfinished(pause) => {
-                let reason = "the rest of a message in several entries is still to come".to_owned();
+                let reason = "waiting for the remaining chunks of a message".to_owned();
                 subscription.window.lock().pause(reason, Instant::now() + pause);
                 return Ok(());
             }
@@ -340,7 +342,7 @@ async fn round(
             let key = keys.get(&entry.position);
             only_keys.as_ref().zip(key).is_some_and(|(ranges, key)| !has_key(ranges, *key))
         };
-        // Like entries that are done, these become no task.
+        // Like acknowledged entries, these produce no task.
         entries.retain(|entry| replay || !is_unwanted(entry));
         window.note_keys(keys);
         window.note_pieces(pieces);
@@ -365,7 +367,7 @@ async fn round(
     let topic = subscription.topic.scanned();
     match &chain {
         None => under_way.scan.unfiltered(topic),
-        // Filters that may not work have threads of their own.
+        // Filters that may be failing or hung run on separate threads.
         Some(chain) if chain.is_in_doubt() => under_way.scan = Scan::default(),
         Some(_) => {
             if !replay {
@@ -428,7 +430,7 @@ async fn round(
     under_way.scan.judged(batch.judged.len(), batch.took);
     batch.judged.extend(put_off.into_iter().chain(unfinished).chain(known));
     let offers = std::mem::take(&mut batch.offers);
-    // Before anybody has what was accepted: who asks then why another one did not come finds it.
+    // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
     subscription.decided(std::mem::take(&mut batch.pages));
     take_up(subscription, epoch, batch, &parts, read_to, &mut held);
     offers.into_iter().for_each(|offer| offer.make(subscription.whose()));
@@ -437,8 +439,8 @@ async fn round(
     cursor::before_sending(subscription).await.inspect_err(|_| subscription.window.lock().put_down())
 }
 
-/// Has a batch judged: by one hop, and by more as long as that ends within an entry. `None` if it is not to be waited
-/// for any more.
+/// Evaluates a batch in one worker job, plus further jobs as long as a job ends in the middle of an entry.
+/// Returns `None` if the batch has been abandoned.
 async fn judge(
     subscription: &Arc<Subscription>,
     whom: For,
@@ -474,7 +476,7 @@ async fn judge(
     judged
 }
 
-/// To a judging thread, and back.
+/// Runs one job on a filter worker and waits for its result.
 async fn hop(
     subscription: &Arc<Subscription>,
     chain: &Pinned,
@@ -489,13 +491,13 @@ async fn hop(
     holding::end(subscription, chain, judging, under_way).await
 }
 
-/// The topic's newest entry, if a filter has broken on all that lies at the cursor.
+/// Returns the topic's newest entry as a probe, if a filter has failed on all messages at the cursor.
 async fn witness(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
     if !subscription.window.lock().tries_new_first() {
         return None;
     }
     let (last, reading) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
-    // If it cannot be read, the next try does without.
+    // If the read fails, this attempt proceeds without a probe.
     tokio::task::spawn_blocking(move || reading.read(last, 1, 0)).await.ok()?.ok()?.pop()
 }
 
@@ -511,7 +513,8 @@ fn take_up(
     let read_to = read_to.filter(|_| paused.is_none() && judged.len() == parts.len());
     judged.sort_unstable_by_key(|judged| judged.part);
     let mut window = subscription.window.lock();
-    // Of new entries, what lies behind one that was not judged is read again: the frontier has no holes.
+    // New entries after one that was not evaluated are read again, so that there are no gaps before the
+    // frontier.
     if judged.len() < parts.len() {
         let is_judged = |part: &Part| judged.binary_search_by_key(part, |judged| judged.part).is_ok();
         if let Some(missing) = parts.iter().find(|part| !is_judged(part)) {
@@ -544,7 +547,7 @@ fn pause(subscription: &Subscription, paused: &Paused) {
     }
 }
 
-/// Reads what is not `known` already.
+/// Reads a batch, unless `prefetched` already holds it.
 async fn read(
     subscription: &Arc<Subscription>,
     (from, max_entries): (Position, usize),
@@ -565,7 +568,7 @@ async fn read(
             false => known,
         };
         if chain.is_none() && subscription.inbox().is_none() {
-            // They were lent, and all of them wait for a consumer.
+            // The bytes are borrowed from the store, and all of these entries will wait for a consumer.
             entries.iter_mut().for_each(|entry| detach(&mut entry.bytes));
         }
         let mut messages = 0;
@@ -588,7 +591,7 @@ async fn read(
         let mut heads = Heads::of(&entries, sharing, chain.is_some(), &*subscription.topic.engine.decoder);
         heads.rests = rests;
         if subscription.inbox().is_some() {
-            // Nothing is kept for later there.
+            // Non-persistent topics do not support delayed delivery.
             heads.early.clear();
         }
         Ok(Read::Entries(entries, chain, heads))
@@ -596,7 +599,7 @@ async fn read(
     tokio::task::spawn_blocking(read).await.map_err(|_panicked| BrokerError::lost("reading"))?
 }
 
-/// Whether a key lies in one of the ranges.
+/// Returns whether a key hash is in one of the ranges.
 pub(super) fn has_key(ranges: &KeyRanges, key: KeyHash) -> bool {
     ranges.iter().any(|range| range.contains(&key))
 }

@@ -1,5 +1,7 @@
-//! Where a topic ends for a subscription whose filters may reject its tail: a reader that is told of more waits for ever,
-//! and one that is told of less stops early.
+//! Last message id of a filtered subscription.
+//!
+//! Filters may reject the topic's tail. A reader that is given too high an id waits forever, and one that is
+//! given too low an id stops early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +13,15 @@ use super::parcel::{Extent, PartialBatches};
 use super::{Ends, Subscription};
 use crate::error::BrokerError;
 
-/// So long dispatch is waited for, and as long again a search from the end. A client gives up after 30 seconds.
+/// Timeout for the dispatcher to catch up, and again for the backward search. Clients give up after 30
+/// seconds.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The last entry of which something is let through, and where that ends; `None` if there is no such entry.
+/// The last entry with a deliverable message and its extent, or `None` if there is no such entry.
 pub(super) type LetThrough = Option<(Position, Extent)>;
 
 impl Subscription {
-    /// See [`Consumer::ends`](super::Consumer::ends).
+    /// See [`Consumer::topic_bounds`](super::Consumer::topic_bounds).
     pub(super) async fn ends(self: Arc<Self>, batches: PartialBatches) -> Result<Option<Ends>, BrokerError> {
         let has_key_ranges = self.window.lock().only_keys().is_some();
         let (topic, has_filters) = (&self.topic, has_key_ranges || self.chain().is_some());
@@ -36,12 +39,12 @@ impl Subscription {
         if let Some(last) = last.filter(|_| frontier < last) {
             return match self.search_back_from(last).await {
                 Some(found) => ends_with(found.max(seen.filter(|(_, extent)| !extent.is_empty()))).await,
-                // Its consumer has something to read, and asks again behind that.
+                // The consumer has messages to read, and asks again after reading them.
                 None if has_settled && has_filters => ends_with(seen).await,
                 None => topic.ends().await,
             };
         }
-        // It began behind that one, and has accepted none.
+        // The subscription started after this entry and has not accepted any message since.
         if let Some((end, _)) = seen.filter(|(_, extent)| extent.is_empty())
             && let Some(found) = self.search_back_from(end).await
         {
@@ -51,7 +54,8 @@ impl Subscription {
         ends_with(seen).await
     }
 
-    /// Waits until dispatch would tell no more of what lies up to `last`; false if that takes too long.
+    /// Waits until the dispatcher can make no further progress on the entries up to `last`. Returns false on
+    /// timeout.
     async fn until_settled(&self, last: Option<Position>) -> bool {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -68,7 +72,8 @@ impl Subscription {
         }
     }
 
-    /// `None` if that is not to be found out: it lies too far back, or filters cannot be called.
+    /// Searches backwards for the last deliverable entry. Returns `None` if it is too far back or the filters
+    /// cannot be called.
     async fn search_back_from(self: &Arc<Self>, end: Position) -> Option<LetThrough> {
         if self.topic.passing.is_some() {
             return None;

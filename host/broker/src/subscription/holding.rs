@@ -1,8 +1,9 @@
-//! A batch that a filter does not give back: its subscription waits, says so, and goes on with whatever comes in that
-//! filter's place.
+//! Handling of hung filters. The subscription pauses, reports the reason, and continues once the filter is
+//! replaced.
 //!
-//! Nothing ends a call of a native library. If it comes back after all, what it said counts; if something else is to
-//! judge by then, or the policy is to deliver, its batch is read once more, and what it may still say is thrown away.
+//! A call into a native library cannot be interrupted. If it returns after all, its verdicts are used. If the
+//! filter has been replaced by then, or the failure policy is `deliver`, the batch is read again and any late
+//! result is discarded.
 
 use std::sync::Arc;
 
@@ -13,21 +14,21 @@ use super::Subscription;
 use super::dispatch::{PAUSE_POLL, UnderWay};
 use super::judging::Batch;
 
-/// A batch that nobody waits for any more, and the filter that has it, by its id: until it gives it back, it gets no
-/// other one of this subscription.
+/// An abandoned worker job and the id of the filter that it hangs in. That filter receives no further batch
+/// from this subscription until the job returns.
 #[derive(Default)]
 pub(super) struct Abandoned(Option<(u64, Judging<Batch>)>);
 
 impl Abandoned {
-    /// The filter that is not to be called.
+    /// Returns the id of the filter that must not be called.
     pub(super) fn filter(&mut self) -> Option<u64> {
         self.0.take_if(|(_, judging)| judging.is_over());
         self.0.as_ref().map(|(filter, _)| *filter)
     }
 }
 
-/// Waits for what is judged, however long that takes. `None` if it is not to be waited for any more: its entries are
-/// to be read again.
+/// Waits for a worker job without a time limit. Returns `None` if the job is abandoned, in which case its
+/// entries must be read again.
 pub(super) async fn end(
     subscription: &Arc<Subscription>,
     chain: &Pinned,
@@ -37,7 +38,7 @@ pub(super) async fn end(
     let end = tokio::select! {
         biased;
         end = judging.end() => end,
-        // It may wait behind filters that do not work.
+        // The job may be queued behind failing or hung filters.
         () = subscription.stop.cancelled() => return None,
     };
     let held = match end {
@@ -51,7 +52,7 @@ pub(super) async fn end(
         {
             let mut window = subscription.window.lock();
             let (now, last) = (Instant::now(), *subscription.topic.last.borrow());
-            // What is judged already goes out meanwhile; there is nothing else to do.
+            // Keep dispatching the entries that have already been evaluated.
             window.next_work(now, last);
             window.pause_since(reason, held.since(), now + PAUSE_POLL);
         }
@@ -69,12 +70,12 @@ pub(super) async fn end(
     None
 }
 
-/// Whether messages are to wait for this filter.
+/// Returns whether delivery must keep waiting for this filter.
 async fn still_judges(subscription: &Arc<Subscription>, filter: u64) -> bool {
     let Some(chain) = subscription.chain().filter(|chain| chain.on_failure() != OnFailure::Deliver) else {
         return false;
     };
-    // What came in its place is configured there, which may take a while.
+    // Pinning configures a replacement filter, which can be slow.
     let pinned = tokio::task::spawn_blocking(move || chain.pin()).await;
     pinned.is_ok_and(|pinned| pinned.judges_by(filter))
 }

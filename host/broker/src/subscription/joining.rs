@@ -1,12 +1,13 @@
-//! Messages that came in several entries, put together for filters that read payloads: what those say of the first entry is
-//! said of all.
+//! Chunk assembly for filters that read payloads. The verdict on the first chunk applies to all chunks of the
+//! message.
 //!
-//! The others are looked for right behind the first, where their producer has put them, among what others sent meanwhile.
-//! Those that are still to come are waited for. Where consumers share a subscription other entries go past meanwhile; where
-//! one gets everything they wait, too, as it acknowledges all up to what it has.
+//! The other chunks are searched for directly after the first, where they may be interleaved with other
+//! producers' entries. The dispatcher waits for chunks that have not arrived yet. On Shared and Key_Shared
+//! subscriptions, other entries overtake in the meantime. On Exclusive and Failover subscriptions they wait
+//! too, because the consumer may acknowledge cumulatively.
 //!
-//! Growth: the bytes of messages, 64 MiB for a read, for as long as they are judged; a look at the heads of what lies between
-//! the entries of one.
+//! Cost: up to 64 MiB of assembled messages per read, held during evaluation, and a metadata read for each
+//! entry between the chunks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,46 +23,47 @@ use super::{Subscription, next};
 use crate::decoder::{DecodeError, EntryDecoder, MessageHash, OpenedEntry};
 use crate::error::BrokerError;
 
-/// A larger message is not judged, nor more than this in one go, after the first.
+/// Size limit for an assembled message, and for all assembled messages of one read after the first.
 const MAX_BYTES: usize = 64 << 20;
 
-/// So many entries behind the first one are looked at, and so many of their bytes.
+/// Limits on the entries and bytes scanned after the first chunk.
 const MAX_LOOKED_AT: usize = 100_000;
 const MAX_LOOKED_AT_BYTES: usize = 256 << 20;
 
-/// So long the rest of a message is waited for; then its producer has given it up. As long as Pulsar's consumers wait
-/// (`expireTimeOfIncompleteChunkedMessage`).
+/// Time after which a message with missing chunks is considered abandoned. It equals the timeout of Pulsar's
+/// consumers (`expireTimeOfIncompleteChunkedMessage`).
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What was sent so long ago was given up before we saw it, whatever the producer's clock says, in milliseconds.
+/// Age in milliseconds at which an incomplete message is considered abandoned without waiting. It is large
+/// enough to cover producer clock skew.
 const LONG_AGO: u64 = 3_600_000;
 
-/// Between two looks for what is still to come; longer if a look takes its time.
+/// Minimum delay between scans for missing chunks. It is longer after a slow scan.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What belongs to an entry, if a filter wants to see all of its message.
+/// The chunks that follow a first chunk, for a filter that reads the whole payload.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Rest {
-    /// Nothing, or nobody wants it.
+    /// The entry is not a first chunk, or no filter needs the other chunks.
     #[default]
     None,
-    /// These entries, in order.
+    /// All following chunks, in order.
     These(Arc<[Bytes]>),
-    /// Some of it has not come yet.
+    /// Some chunks have not arrived yet.
     Coming,
-    /// Its producer has begun the message anew, and this is no part of it.
+    /// The producer has restarted the message, so this first chunk is obsolete.
     Superseded,
-    /// It cannot be had, and why.
+    /// The chunks cannot be obtained, for the given reason.
     Missing(&'static str),
 }
 
 impl Rest {
-    /// The bytes that it holds.
+    /// Returns the total size of the chunks in bytes.
     pub(crate) fn bytes(&self) -> usize {
         if let Self::These(others) = self { others.iter().map(Bytes::len).sum() } else { 0 }
     }
 
-    /// It, for longer than it was lent for.
+    /// Returns a copy that does not borrow from the store's buffers.
     pub(crate) fn kept(&self) -> Self {
         match self {
             Self::These(others) => Self::These(others.iter().map(kept).collect()),
@@ -69,7 +71,7 @@ impl Rest {
         }
     }
 
-    /// Opens an entry with it.
+    /// Decodes `entry` together with these chunks.
     pub(crate) fn open(
         &self,
         decoder: &dyn EntryDecoder,
@@ -78,24 +80,24 @@ impl Rest {
         match self {
             Self::None => decoder.open(entry),
             Self::These(others) => decoder.open_whole(entry, others),
-            Self::Coming => Err(DecodeError("some of the message has not come yet".to_owned())),
-            Self::Superseded => Err(DecodeError("its producer has begun the message anew".to_owned())),
+            Self::Coming => Err(DecodeError("some chunks of the message have not arrived yet".to_owned())),
+            Self::Superseded => Err(DecodeError("the producer restarted the chunked message".to_owned())),
             Self::Missing(why) => Err(DecodeError((*why).to_owned())),
         }
     }
 }
 
-/// What belongs to entries that were read.
+/// The following chunks for the entries of one read.
 #[derive(Default)]
 pub(crate) struct Rests {
     pub of: BTreeMap<Position, Rest>,
-    /// After how long it is worth to look again for what is still to come.
+    /// Delay before scanning again for missing chunks.
     pub pause: Duration,
 }
 
 impl Subscription {
-    /// What belongs to those of the entries that are the first of several. They end where that is too much for one go, and,
-    /// where one consumer gets everything, before one of which some is still to come. Blocks on the disk.
+    /// Collects the following chunks of each first chunk in `entries`. Truncates `entries` where the size
+    /// limit is exceeded and, unless `is_shared`, before the first incomplete message. Blocks on disk I/O.
     pub(crate) fn rests_of(
         &self,
         entries: &mut Vec<StoredEntry>,
@@ -117,7 +119,8 @@ impl Subscription {
         Ok(rests)
     }
 
-    /// What belongs to an entry, if it is the first of several. Blocks on the disk.
+    /// Collects the following chunks if `first` is a first chunk, and applies the timeout for missing ones.
+    /// Blocks on disk I/O.
     pub(crate) fn rest_of(&self, first: &StoredEntry) -> Result<Rest, BrokerError> {
         let head = self.topic.engine.decoder.head(&first.bytes);
         let Some(piece) = head.piece.filter(|piece| piece.is_first && !piece.is_last) else {
@@ -132,18 +135,18 @@ impl Subscription {
         let since = *awaited.entry(first.position).or_insert_with(Instant::now);
         let published = self.topic.engine.decoder.publish_time(&first.bytes).unwrap_or(0);
         let is_given_up = since.elapsed() >= PATIENCE || published + LONG_AGO < millis(SystemTime::now());
-        Ok(if is_given_up { Rest::Missing("its producer has not sent all of the message") } else { rest })
+        Ok(if is_given_up { Rest::Missing("the producer did not send all chunks of the message") } else { rest })
     }
 
-    /// What belongs to an entry that is the first of several, as it is now: nobody waits for the rest. Blocks on the disk.
+    /// Collects the following chunks that are stored now, without starting a timeout. Blocks on disk I/O.
     pub(super) fn rest_now(&self, first: &StoredEntry, message: MessageHash) -> Result<Rest, BrokerError> {
         let read = |from| self.read(from, MAX_READ_ENTRIES, MAX_READ_BYTES);
         look_for_rest(&*self.topic.engine.decoder, read, first, message)
     }
 }
 
-/// What belongs to the first of several entries of a message, among those that `read` gives from a position on; some of it is
-/// coming if they end before it does.
+/// Scans the entries returned by `read` for the chunks that follow `first`. Returns
+/// [`FollowingChunks::Incomplete`] if the entries end before the last chunk.
 pub(crate) fn look_for_rest(
     decoder: &dyn EntryDecoder,
     mut read: impl FnMut(Position) -> Result<Vec<StoredEntry>, BrokerError>,
@@ -164,7 +167,7 @@ pub(crate) fn look_for_rest(
                 Some(other) => {
                     bytes += entry.bytes.len();
                     if bytes > MAX_BYTES {
-                        return Ok(Rest::Missing("the message has more than 64 MiB"));
+                        return Ok(Rest::Missing("the chunked message is larger than 64 MiB"));
                     }
                     others.push(entry.bytes);
                     if other.is_last {
@@ -174,5 +177,5 @@ pub(crate) fn look_for_rest(
             }
         }
     }
-    Ok(Rest::Missing("the rest of the message lies too far behind"))
+    Ok(Rest::Missing("the remaining chunks are too far from the first chunk"))
 }

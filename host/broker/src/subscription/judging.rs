@@ -1,10 +1,10 @@
-//! The hop: what is done with a batch of entries on a judging thread.
+//! Batch evaluation: the job that runs on a filter worker thread.
 //!
-//! Entries are opened, viewed, judged together, and those that are accepted in part are masked or rewritten. Nothing
-//! here knows cursors or consumers.
+//! The job decodes entries, evaluates their messages together, and masks or rewrites partly accepted batches.
+//! It has no access to cursors or consumers.
 //!
-//! Subscriptions take turns on the judging threads: a hop of one whose filters are slow ends after a moment. What it did
-//! not come to is read again; only an entry that it had begun goes on where it was, in the next hop.
+//! Subscriptions share the workers in time slices, so a job with slow filters ends after [`TIME_SLICE`].
+//! Entries that it did not reach are read again. Only a partly evaluated entry is resumed, in the next job.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,29 +29,30 @@ use crate::stats::FilterStats;
 use crate::topic::Core;
 use crate::viewing::{Offer, Seen, Whose};
 
-/// A call judges the messages of whole entries until they are so many: a thousand make the cost of a call
-/// vanish, and what is opened at the same time stays small.
+/// Whole entries are grouped into one filter call until they hold this many messages. A thousand amortize the
+/// cost of the call, while little is decoded at once.
 const JUDGE_MESSAGES: usize = 1024;
 
-/// … or until they hold so many bytes unpacked: a few kilobytes may unpack to a thousand times as much.
+/// A group also ends at this decompressed size, because a few kilobytes can expand a thousandfold.
 const JUDGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// After so long a hop judges no further entries: other subscriptions wait for the thread.
+/// Time after which a job evaluates no further entries, because other subscriptions are waiting for the
+/// worker.
 const TURN: Duration = Duration::from_millis(200);
 
-/// A batch that was judged, or the part of it before the chain had to pause or others had their turn.
+/// The result of evaluating a batch. It is partial if the chain paused or the time slice ended.
 pub(crate) struct Batch {
     pub judged: Vec<Judged>,
     pub tally: FilterStats,
-    /// Set if the chain cannot be called: what is not in `judged` was not judged.
+    /// Set if the chain cannot be called. Entries missing from `evaluated` were not evaluated.
     pub paused: Option<Paused>,
-    /// What is offered to candidates that judge beside.
+    /// Batches for the candidates that run in shadow mode.
     pub offers: Vec<Offer>,
-    /// What was decided, for the record.
+    /// Records for the decision log.
     pub pages: Vec<Page>,
-    /// How long it has kept a judging thread.
+    /// Time spent on a filter worker.
     pub took: Duration,
-    /// An entry of which a part is judged: [`Batch::go_on`] with it.
+    /// A partly evaluated entry, to be continued with [`BatchResult::resume`].
     begun: Option<Begun>,
 }
 
@@ -61,7 +62,7 @@ struct Begun {
     said: Said,
 }
 
-/// What was said of the first messages of an entry.
+/// The outcomes for the messages evaluated so far.
 #[derive(Default)]
 struct Said {
     outcomes: Vec<Outcome>,
@@ -69,14 +70,14 @@ struct Said {
     by: Vec<u8>,
 }
 
-/// For whom messages are judged.
+/// The purpose of an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum For {
-    /// For consumers.
+    /// A first evaluation for delivery.
     Delivery,
-    /// For them, of what was judged before and not decided.
+    /// A retry for messages that were withheld or rescheduled.
     DeliveryAgain,
-    /// For people who ask: all at once, and nothing comes of it.
+    /// A dry run, without time slicing or side effects.
     People,
 }
 
@@ -90,7 +91,7 @@ impl For {
     }
 }
 
-/// Makes of each entry what its task wants. Without a chain everything is accepted.
+/// Carries out each task. Without a chain, every message is accepted.
 pub(crate) fn judge(
     worker: &mut Worker,
     whom: For,
@@ -100,7 +101,7 @@ pub(crate) fn judge(
 ) -> Batch {
     let mut batch = Batch::of(Vec::with_capacity(tasks.len()));
     let (began, courtesy) = (Instant::now(), Courtesy::default());
-    // As many as there may be, if each has one message. Without a chain there are none.
+    // Sized for the worst case of one message per entry. Without a chain the group stays empty.
     let capacity = chain.map_or(0, |_| tasks.len().min(JUDGE_MESSAGES));
     let mut chunk: Vec<(Task, Selection)> = Vec::with_capacity(capacity);
     if let Some(chain) = chain {
@@ -119,7 +120,7 @@ pub(crate) fn judge(
                         courtesy.did(cost(part.opened.unpacked_bytes()));
                         chunk.push((task, part));
                     }
-                    // Order does not matter between entries: each says what has become of itself.
+                    // The order of results does not matter, because each identifies its part.
                     Err(error) => batch.failed(task, chain, &error),
                 }
             }
@@ -148,7 +149,7 @@ pub(crate) fn judge(
     batch
 }
 
-/// Entries whose view is shared with other subscriptions need not be opened.
+/// Attaches shared views to runs of unbatched entries, so that they need not be decoded.
 fn find_runs(topic: &Core, chain: &Pinned, tasks: &mut [Task], courtesy: &Courtesy) {
     let is_as_stored =
         |task: &Task| matches!((&task.want, &task.rest), (Want::Judge(Indexes::All), Rest::None));
@@ -162,7 +163,7 @@ fn find_runs(topic: &Core, chain: &Pinned, tasks: &mut [Task], courtesy: &Courte
     }
 }
 
-/// See [`Worker::hear_witness`]. An entry that cannot be opened tells nothing.
+/// Evaluates a probe message; see [`Worker::hear_witness`]. An entry that cannot be decoded is ignored.
 pub(crate) fn hear_witness(
     worker: &mut Worker,
     chain: &Pinned,
@@ -180,7 +181,7 @@ pub(crate) fn hear_witness(
     worker.hear_witness(chain, &messages);
 }
 
-/// Everything is accepted and nothing is to be cut: no thread is needed for that.
+/// Accepts entries without decoding them, which needs no filter worker.
 pub(crate) fn pass(tasks: Vec<Task>) -> Vec<Judged> {
     let whole = |task: Task| {
         let (Want::Judge(indexes) | Want::Deliver(indexes)) = &task.want;
@@ -190,18 +191,18 @@ pub(crate) fn pass(tasks: Vec<Task>) -> Vec<Judged> {
     tasks.into_iter().map(whole).collect()
 }
 
-/// What was to be judged of an entry is rejected, as others were that it belongs to.
+/// Rejects a task's messages without evaluation, following another chunk of the same message.
 pub(crate) fn reject(task: Task) -> Judged {
     Judged::new(task, None, Vec::new())
 }
 
-/// What was to be judged of an entry is set aside, as others were that it belongs to.
+/// Quarantines a task's messages without evaluation, following another chunk of the same message.
 pub(crate) fn set_aside(task: Task, cause: &Cause) -> Judged {
     let waits = (0..task.entry.messages).map(|index| (index, Wait::Aside(cause.clone()))).collect();
     Judged::new(task, None, waits)
 }
 
-/// Whether [`pass`] will do.
+/// Returns whether the entry can be sent as stored, so that [`accept_all`] suffices.
 pub(crate) fn is_whole(task: &Task) -> bool {
     let (Want::Judge(indexes) | Want::Deliver(indexes)) = &task.want;
     !Parcel::needs_opening(&task.entry, indexes, task.forms)
@@ -215,18 +216,18 @@ impl Judged {
         Self { part, previous, messages, want, parcel, waits, is_early: false, only_for }
     }
 
-    /// Whether nothing is to be kept of it.
+    /// Returns whether no message is left to deliver or to evaluate again.
     pub(crate) fn is_rejected(&self) -> bool {
         self.parcel.is_none() && self.waits.is_empty()
     }
 }
 
-/// An entry whose producer does not want it delivered yet: all that was to be judged waits.
+/// Postpones all messages of a task until the delivery time set by the producer.
 pub(crate) fn put_off(task: Task, delay: Duration) -> Judged {
     Judged { is_early: true, ..wait(task, &Wait::Early(delay)) }
 }
 
-/// All that was to be judged of an entry waits.
+/// Makes all messages of a task wait for the given reason.
 pub(crate) fn wait(task: Task, wait: &Wait) -> Judged {
     let wait = |index| (index, wait.clone());
     let waits = match &task.want {
@@ -236,18 +237,18 @@ pub(crate) fn wait(task: Task, wait: &Wait) -> Judged {
     Judged::new(task, None, waits)
 }
 
-/// An entry cut to the messages that are asked for.
+/// A decoded entry, reduced to the messages that are to be evaluated.
 struct Selection {
     opened: Opened,
-    /// What is left of it, if that is not all.
+    /// The rewritten entry, if only some messages are selected.
     cut: Option<Bytes>,
     shape: Indexes,
-    /// The stored entry, if `opened` is only a cut of it.
+    /// The complete entry, if `decoded` is a reduced form of it.
     whole: Option<Opened>,
 }
 
 impl Selection {
-    /// What was opened, if `entry` is what it is a part of: to be kept, where that was lent.
+    /// Returns the bytes that were decoded, detached from the store's buffers. `entry` is the stored entry.
     fn bytes(&self, entry: &StoredEntry) -> Bytes {
         self.cut.clone().unwrap_or_else(|| kept(&entry.bytes))
     }
@@ -278,7 +279,7 @@ impl Selection {
             return Ok(Self { opened, cut: None, shape: Indexes::All, whole: None });
         };
         if !keep.contains(&true) {
-            return Err(DecodeError(format!("it has {} messages, none of {wanted:?}", opened.len())));
+            return Err(DecodeError(format!("the batch has {} messages and contains none of the indexes {wanted:?}", opened.len())));
         }
         let bytes = opened.keep(&keep)?;
         let shape = wanted.iter(task.entry.messages).filter(|index| (*index as usize) < keep.len()).collect();
@@ -287,15 +288,15 @@ impl Selection {
     }
 }
 
-/// Bytes that were lent, for longer.
+/// Returns bytes that no longer borrow from the store's buffers, so that they can be retained.
 pub(crate) fn kept(lent: &Bytes) -> Bytes {
     let mut bytes = lent.clone();
     detach(&mut bytes);
     bytes
 }
 
-/// The parcel of messages that were judged before, or need not be. An entry that cannot be reduced goes whole:
-/// some of its messages come twice then, where otherwise some would be lost.
+/// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that duplicates
+/// some messages, whereas skipping it would lose some.
 fn unevaluated(topic: &Core, task: &Task, accepted: &Indexes) -> Parcel {
     let entry = &task.entry;
     if is_whole(task) {
@@ -306,7 +307,7 @@ fn unevaluated(topic: &Core, task: &Task, accepted: &Indexes) -> Parcel {
     reduced.unwrap_or_else(|_unreadable| Parcel::whole(kept(&entry.bytes), entry.messages, accepted.clone()))
 }
 
-/// The longest failure that statistics keep, in bytes.
+/// Maximum length of the failure message in statistics, in bytes.
 const MAX_FAILURE_BYTES: usize = 1024;
 
 fn bounded(mut text: String) -> String {
@@ -319,7 +320,7 @@ fn count(n: usize) -> u32 {
 }
 
 impl Batch {
-    /// Without anything that had to be judged.
+    /// Creates a result from entries that needed no evaluation.
     pub(crate) fn of(judged: Vec<Judged>) -> Self {
         Self {
             judged,
@@ -332,19 +333,19 @@ impl Batch {
         }
     }
 
-    /// What a hop comes to, with the time that it took.
+    /// Runs a job and adds its duration to the result.
     pub(crate) fn timed(hop: impl FnOnce() -> Self) -> Self {
         let (began, mut batch) = (Instant::now(), hop());
         batch.took += began.elapsed();
         batch
     }
 
-    /// Whether an entry of it is judged in part.
+    /// Returns whether an entry is only partly evaluated.
     pub(crate) fn is_begun(&self) -> bool {
         self.begun.is_some()
     }
 
-    /// Judges what is left of an entry that was begun, or some more of it.
+    /// Continues evaluating the partly evaluated entry for one more time slice.
     pub(crate) fn go_on(mut self, worker: &mut Worker, whom: For, chain: &Pinned, whose: &Whose) -> Self {
         if let Some(Begun { task, part, said }) = self.begun.take() {
             self.judge_chunk(worker, whom, chain, whose, vec![(task, part)], said);
@@ -352,8 +353,8 @@ impl Batch {
         self
     }
 
-    /// Judges entries, of the first of which something is `said` already; false if the chain had to pause, or did not come
-    /// to all of them.
+    /// Evaluates a group of entries. `verdicts` holds the outcomes already known for the first entry. Returns
+    /// false if the chain paused or did not reach the last message.
     fn judge_chunk(
         &mut self,
         worker: &mut Worker,
@@ -386,7 +387,8 @@ impl Batch {
                 if let PauseReason::BreaksOnEverything { class, .. } = &paused.reason
                     && first > 0
                 {
-                    // What broke the filter would do so first each time, and nothing behind it were ever judged.
+                    // Withhold the rest of the entry. The messages that opened the circuit breaker would
+                    // otherwise come first on every retry, and later ones would never be evaluated.
                     let failure = Arc::new(Failure::NotReached { class: class.clone() });
                     said.outcomes.resize(chunk[0].1.opened.len(), Outcome::Withhold(failure));
                     chunk.truncate(1);
@@ -404,7 +406,7 @@ impl Batch {
         self.take_up(chain, &whose.topic.name, chunk, said)
     }
 
-    /// Takes up what is said of the messages of entries, from the first one on; false if that does not reach to the end.
+    /// Applies `verdicts` to the entries in order. Returns false if they do not cover all messages.
     fn take_up(
         &mut self,
         chain: &Pinned,
@@ -451,7 +453,7 @@ impl Batch {
     ) {
         let length = part.opened.len();
         if part.shape == Indexes::All {
-            // What the entry really holds, whatever its producer said.
+            // Use the actual message count, not the one that the producer declared.
             task.entry.messages = count(length);
         }
         let (mut kept, mut waits) = (0, Vec::new());
@@ -461,7 +463,7 @@ impl Batch {
         let is_behind = |nth| first_waiting.is_some_and(|first| nth > first);
         for (nth, (outcome, by)) in outcomes.iter().zip(by).enumerate() {
             if is_behind(nth) && is_accepted(outcome) {
-                // It is counted when it is judged for good.
+                // The message is counted at its final evaluation.
                 waits.extend(part.shape.original(count(nth)).map(|index| (index, Wait::Behind)));
                 continue;
             }
@@ -497,8 +499,8 @@ impl Batch {
         self.judged.push(Judged::new(task, parcel, waits));
     }
 
-    /// An entry that cannot be opened, or not written: it is delivered or withheld, as the binding says, and
-    /// never acknowledged.
+    /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the
+    /// failure policy, but never discarded.
     fn failed(&mut self, task: Task, chain: &Pinned, error: &DecodeError) {
         let (Want::Judge(wanted) | Want::Deliver(wanted)) = task.want.clone();
         let indexes: Vec<u32> = match &wanted {
@@ -524,8 +526,9 @@ impl Batch {
                 let parcel = Parcel::whole(kept(&task.entry.bytes), task.entry.messages, wanted);
                 Judged::new(task, Some(parcel), Vec::new())
             }
-            // Discarding is for a message that breaks the filter when it is judged alone. This entry was not
-            // judged at all: its producer encrypts, say, and then a whole backlog would be lost unseen.
+            // `discard` is for messages on which the filter fails when they are evaluated alone. This entry
+            // was not evaluated at all. If its producer encrypts, for example, discarding would lose the
+            // whole backlog unseen.
             OnFailure::Withhold | OnFailure::Discard => {
                 self.tally.withheld_attempts += n;
                 let cause = Cause::Unreadable(reason);

@@ -1,4 +1,4 @@
-//! Which message it was: a message that broke a filter is named in the log, so many of them a second.
+//! Rate-limited logging of the messages on which a filter failed or that were quarantined.
 
 use std::time::{Duration, Instant};
 
@@ -9,16 +9,16 @@ use weir_store::{MessagePlace, Position, Row};
 
 use super::window::{Indexes, Task};
 
-/// How many messages are named in a second, those of all topics together. A filter may break on every message,
-/// and messages that are withheld break it again and again; the counters have them all.
+/// Maximum number of messages logged per second, across all topics. A filter may fail on every message, and
+/// again on each retry; the counters include all failures.
 const NAMED_A_SECOND: u32 = 20;
 
 static NAMED: Mutex<Limit> = Mutex::new(Limit { since: None, named: 0, untold: 0 });
 
-/// The same of messages that are set aside.
+/// A separate limit for quarantined messages.
 static SET_ASIDE: Mutex<Limit> = Mutex::new(Limit { since: None, named: 0, untold: 0 });
 
-/// What was named since when, and what was not for that reason.
+/// Counts the log lines of the current second, and those suppressed.
 struct Limit {
     since: Option<Instant>,
     named: u32,
@@ -26,7 +26,8 @@ struct Limit {
 }
 
 impl Limit {
-    /// Whether one more may be named; then it says how many were not since the last one that was.
+    /// Returns `None` if the limit is reached, or else the number of lines suppressed since the last one
+    /// logged.
     fn take(&mut self, now: Instant) -> Option<u64> {
         let began = self.since.get_or_insert(now);
         if now.saturating_duration_since(*began) >= Duration::from_secs(1) {
@@ -41,7 +42,7 @@ impl Limit {
     }
 }
 
-/// Names the messages of an entry that broke a filter, each the first time that it did.
+/// Logs the messages of an entry on which a filter failed. Only a message's first failure is a warning.
 pub(super) fn name(
     topic: &TopicName,
     subscription: &str,
@@ -56,37 +57,37 @@ pub(super) fn name(
             Outcome::Withhold(failure) => ("withhold", failure),
             Outcome::Discard(failure) => ("discard", failure),
         };
-        // Of the others no message is to blame: their filter was not asked.
+        // In the other cases the filter was not called, so the message is not at fault.
         if !matches!(**failure, Failure::Broke { .. }) {
             continue;
         }
         let Position { ledger, entry } = task.entry.position;
         let index = shape.original(nth).unwrap_or(nth);
         if task.broke_before.binary_search(&index).is_ok() {
-            debug!(%topic, subscription, ledger, entry, index, %failure, "a message broke a filter again");
+            debug!(%topic, subscription, ledger, entry, index, %failure, "filter failed on a message again");
             continue;
         }
-        let Some(unnamed_before) = NAMED.lock().take(Instant::now()) else { continue };
+        let Some(suppressed) = NAMED.lock().take(Instant::now()) else { continue };
         warn!(
-            %topic, subscription, ledger, entry, index, policy, %failure, unnamed_before,
-            "a message broke a filter"
+            %topic, subscription, ledger, entry, index, policy, %failure, suppressed,
+            "filter failed on a message"
         );
     }
 }
 
-/// Names messages that are set aside for a subscription, once that is written.
+/// Logs quarantined messages, after their rows have been persisted.
 pub(super) fn set_aside<'a>(
     topic: &TopicName,
     subscription: &str,
     rows: impl Iterator<Item = (MessagePlace, &'a Row)>,
 ) {
     for (MessagePlace { position: at, index }, row) in rows {
-        let Some(unnamed_before) = SET_ASIDE.lock().take(Instant::now()) else { continue };
+        let Some(suppressed) = SET_ASIDE.lock().take(Instant::now()) else { continue };
         let Row { times, kind, class, reason, .. } = row;
         let (ledger, entry) = (at.ledger, at.entry);
         warn!(
-            %topic, subscription, ledger, entry, index, times, class, kind, reason, unnamed_before,
-            "a message is set aside in quarantine"
+            %topic, subscription, ledger, entry, index, times, class, kind, reason, suppressed,
+            "quarantined a message"
         );
     }
 }
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_are_named_a_second_and_the_others_are_told() {
+    fn limits_lines_per_second_and_counts_suppressed_ones() {
         let (mut limit, now) = (Limit { since: None, named: 0, untold: 0 }, Instant::now());
         for _ in 0..NAMED_A_SECOND {
             assert_eq!(limit.take(now), Some(0));

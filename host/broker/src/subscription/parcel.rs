@@ -1,4 +1,5 @@
-//! The bytes that consumers are sent of a part: the stored entry, masked, or rewritten.
+//! Outbound entries: the bytes that consumers receive for a part, which are the stored entry, a masked batch
+//! or a rewritten batch.
 
 use std::sync::Arc;
 
@@ -10,15 +11,15 @@ use super::window::Indexes;
 use crate::decoder::DecodeError;
 use crate::opened::Opened;
 
-/// How a consumer receives a batch from which a filter has removed messages.
+/// The form in which a consumer receives a batch from which a filter has removed messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PartialBatches {
-    /// As a shorter batch with new indexes. This works with every client.
+    /// A shorter batch with new indexes. This works with every client.
     #[default]
     Rewritten,
-    /// With empty slots and an `ack_set`, so that messages keep the producer's ids.
+    /// A batch with empty slots and an `ack_set`, so that messages keep the producer's ids.
     Masked {
-        /// Whether the client returns a permit for each empty slot, too.
+        /// Whether the client also returns a permit for each empty slot.
         counts_empty_slots: bool,
     },
 }
@@ -28,15 +29,15 @@ pub enum PartialBatches {
 pub(crate) struct Forms {
     pub masked: bool,
     pub rewritten: bool,
-    /// The masked batch ends with an empty slot. Clients that never acknowledge empty slots then name that slot in
-    /// every `ack_set`, which proves that they count as the producer did.
+    /// Whether the masked batch ends with an empty slot. Clients that never acknowledge empty slots then
+    /// include that slot in every `ack_set`, which proves that they use the producer's numbering.
     pub padded: bool,
 }
 
 /// A part that is ready to be sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Parcel {
-    /// The messages that are accepted and not acknowledged.
+    /// The messages that are accepted and unacknowledged.
     pub accepted: Indexes,
     /// The number of messages in the stored entry.
     messages: u32,
@@ -45,38 +46,39 @@ pub(crate) struct Parcel {
 
 #[derive(Clone, Debug)]
 enum Body {
-    /// The stored entry; clients are told to skip the messages that are not accepted.
+    /// The stored entry, with an `ack_set` that hides the messages which are not accepted.
     Stored(Bytes),
-    /// The stored entry, of which clients show everything: all is accepted, or it cannot be opened.
+    /// The stored entry without an `ack_set`, because all messages are accepted or it cannot be decoded.
     Whole(Bytes),
-    /// The masked batch with its number of slots, and the rewritten one, as far as consumers need them.
+    /// The masked batch with its slot count, and the rewritten batch. Each is present only if a consumer
+    /// needs it.
     Reduced { masked: Option<(Bytes, u32)>, rewritten: Option<Bytes> },
 }
 
-/// What one consumer is sent.
+/// The form of an outbound entry that one consumer receives.
 pub(super) struct Rendering {
     pub bytes: Bytes,
-    /// The messages that the client's indexes count.
+    /// The stored messages to which the client's batch indexes refer.
     pub counted: Indexes,
     /// The indexes for the `ack_set`, if the client has to skip others.
     pub shown: Option<Arc<[u32]>>,
-    /// The number of messages that the client shows.
+    /// The number of messages that the client passes to the application.
     pub messages: u32,
     pub permits: u32,
 }
 
 impl Parcel {
-    /// The stored entry as it is. If `accepted` is not all of it, the others are duplicates for the client.
+    /// Uses the stored entry unchanged. Messages outside `accepted` reach the client as duplicates.
     pub(super) fn whole(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
         Self { accepted, messages, body: Body::Whole(bytes) }
     }
 
-    /// Whether the entry has to be opened to deliver these messages.
+    /// Returns whether the entry must be decoded to deliver these messages.
     pub(super) fn needs_opening(entry: &StoredEntry, accepted: &Indexes, forms: Forms) -> bool {
         (forms.masked || forms.rewritten) && accepted.count(entry.messages) < entry.messages
     }
 
-    /// The stored entry with an `ack_set`.
+    /// Uses the stored entry, with an `ack_set` if needed.
     pub(super) fn stored(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
         match accepted.count(messages) < messages {
             true => Self { accepted, messages, body: Body::Stored(bytes) },
@@ -84,10 +86,10 @@ impl Parcel {
         }
     }
 
-    /// The accepted messages of an opened entry, in the given forms.
+    /// Prepares the accepted messages of a decoded entry in the given forms.
     ///
     /// # Errors
-    /// When the batch cannot be written.
+    /// Fails if the batch cannot be encoded.
     pub(super) fn of(
         entry: &StoredEntry,
         opened: &Opened,
@@ -106,7 +108,7 @@ impl Parcel {
         Ok(Self { accepted, messages, body: Body::Reduced { masked, rewritten } })
     }
 
-    /// The bytes that it holds.
+    /// Returns the size of all forms in bytes.
     pub(super) fn size(&self) -> usize {
         match &self.body {
             Body::Stored(bytes) | Body::Whole(bytes) => bytes.len(),
@@ -116,12 +118,12 @@ impl Parcel {
         }
     }
 
-    /// Whether some consumer may be sent it rewritten.
+    /// Returns whether a consumer may receive the rewritten form.
     pub(super) fn is_rewritten(&self) -> bool {
         matches!(self.body, Body::Reduced { rewritten: Some(_), .. })
     }
 
-    /// Where the messages end that consumers show.
+    /// Returns the extent of the messages that are visible to consumers.
     pub(super) fn extent(&self) -> Extent {
         match self.body {
             Body::Whole(_) => Extent { masked: self.messages, rewritten: self.messages },
@@ -129,7 +131,8 @@ impl Parcel {
         }
     }
 
-    /// What a consumer is sent. `None` if the consumer came after this was prepared, and needs another form.
+    /// Returns the form for one consumer, or `None` if the consumer connected later and needs a form that was
+    /// not prepared.
     pub(super) fn render(&self, batches: PartialBatches) -> Option<Rendering> {
         let messages = self.accepted.count(self.messages);
         let shown = || Some(self.accepted.iter(self.messages).collect());
@@ -151,7 +154,8 @@ impl Parcel {
     }
 }
 
-/// One more than the batch index of the last message that a consumer shows of an entry; zero if it shows none.
+/// One more than the batch index of an entry's last visible message, in each form. Zero if no message is
+/// visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Extent {
     masked: u32,
@@ -159,7 +163,7 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Of the messages with these indexes.
+    /// Returns the extent of the messages with these indexes.
     pub(super) fn of(indexes: impl Iterator<Item = u32>) -> Self {
         indexes.fold(Self::default(), |extent, index| Self {
             masked: extent.masked.max(index.saturating_add(1)),

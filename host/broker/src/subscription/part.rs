@@ -1,11 +1,13 @@
 //! Parts: the messages of an entry that a subscription delivers under one message id.
 //!
-//! Clients finish a batch with an acknowledgement of its whole entry, which does not say which messages they were sent.
-//! So an id stands for one part, and a part only ever loses messages. Messages that cannot go out with the rest of their
-//! batch, or that return from quarantine, form a new part whose id is an *alias*.
+//! Clients finish a batch by acknowledging its whole entry, which does not identify the messages that they
+//! received. An id therefore stands for one part, and a part never gains messages. Messages that cannot be
+//! sent with the rest of their batch, or that are released from quarantine, form a new part whose id is an
+//! *alias*.
 //!
-//! An alias is the batch's ledger id with a negative entry id. Clients compare ids as signed numbers and drop whatever is
-//! not above their last cumulative acknowledgement, so an alias must not sort above entries that are still to come.
+//! An alias is the batch's ledger id with a negative entry id. Clients compare ids as signed numbers and drop
+//! any id that is not above their last cumulative acknowledgement, so an alias must not sort above entries
+//! that are still to be delivered.
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +19,7 @@ const SIGN: u64 = 1 << 63;
 /// The key of a part. Parts sort in the order in which their messages were published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Part {
-    /// The stored entry.
+    /// The position of the stored entry.
     pub position: Position,
     /// The lowest index in an aliased part when it was created.
     first: u32,
@@ -26,41 +28,44 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// The part that has the producer's id. It sorts before the other parts of its entry.
+    /// Returns the part that has the producer's id. It sorts before the other parts of its entry.
     pub(crate) const fn of(position: Position) -> Self {
         Self { position, first: 0, alias: None }
     }
 
-    /// A bound that no part of this entry sorts after.
+    /// Returns an upper bound for all parts of an entry.
     pub(crate) const fn last_of(position: Position) -> Self {
         Self { position, first: u32::MAX, alias: Some(NonZeroU64::MAX) }
     }
 
-    /// A part with an alias that was created earlier.
+    /// Returns the part with an existing alias.
     pub(crate) fn aliased(position: Position, first: u32, alias: u64) -> Self {
         Self { position, first, alias: NonZeroU64::new(alias) }
     }
 
-    /// A part with an alias that this store has never used. `incarnation` counts how often the store was opened.
+    /// Creates a part with an alias that this store has never used. `incarnation` counts how often the store
+    /// has been opened.
     pub(crate) fn new_aliased(position: Position, first: u32, incarnation: u64) -> Self {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let serial = (incarnation << 40) + CREATED.fetch_add(1, Ordering::Relaxed);
-        // Even numbers only: clients name the entries next to one they hold, and those must not be other parts.
+        // Use even numbers only: clients also acknowledge ids adjacent to one that they hold, and those must
+        // not be other parts.
         Self::aliased(position, first, SIGN | serial << 1)
     }
 
-    /// The id that clients see.
+    /// Returns the id that clients see.
     pub(crate) fn id(self) -> Position {
         self.alias.map_or(self.position, |alias| Position { entry: alias.get(), ..self.position })
     }
 }
 
-/// Whether an id lies in the range of aliases. Entry −1, which clients use for "before the first entry", does not.
+/// Returns whether an id is in the alias range. Entry −1, which clients use for "before the first entry", is
+/// not.
 pub fn is_alias(id: Position) -> bool {
     id.entry & SIGN != 0 && id.entry != u64::MAX
 }
 
-/// The order in which clients compare ids.
+/// Returns a sort key that matches how clients compare ids.
 pub(crate) fn client_order(id: Position) -> (u64, u64) {
     // Entry −1 reaches the broker as the end of the previous ledger.
     (id.ledger, if id.entry == u64::MAX { id.entry } else { id.entry ^ SIGN })
@@ -71,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alias_is_unique_and_sorts_before_its_ledger_for_clients() {
+    fn alias_is_unique_and_sorts_before_its_ledger() {
         let [before, first, at] = [(6, 9), (7, 0), (7, 5)].map(|(ledger, entry)| Position { ledger, entry });
         let [one, other, restarted] = [1, 1, 2].map(|incarnation| Part::new_aliased(at, 3, incarnation).id());
         assert!([before, one, other, restarted, first].map(client_order).is_sorted_by(|a, b| a < b));

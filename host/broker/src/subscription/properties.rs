@@ -1,6 +1,6 @@
-//! What is said of subscriptions: by whoever makes one, or over REST later. Filters may read it.
+//! Subscription properties. They are set at creation or later over REST, and filters can read them.
 //!
-//! A record of its own for each that has any, beside the cursor, which is written anew with each acknowledgement.
+//! They are stored in a separate record, because the cursor is rewritten for every acknowledgement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use weir_store::{Records, TopicId};
 use super::Subscription;
 use crate::error::BrokerError;
 
-/// As much as a topic may have of properties.
+/// A subscription's properties. The limits for topic properties apply.
 pub(crate) type Properties = BTreeMap<String, String>;
 
 const TABLE: &str = "subscription-properties";
@@ -19,14 +19,14 @@ fn prefix(topic: TopicId) -> String {
     format!("{:016x} ", topic.0)
 }
 
-/// Those of a topic's subscriptions, by name.
+/// Reads the properties of all subscriptions of a topic, by subscription name.
 pub(crate) fn read(records: &Records, topic: TopicId) -> Result<BTreeMap<String, Properties>, BrokerError> {
     let prefix = prefix(topic);
     let found = records.scan::<Properties>(TABLE, &prefix)?;
     Ok(found.into_iter().map(|(key, said)| (key[prefix.len()..].to_owned(), said)).collect())
 }
 
-/// Writes those of one, or that it has none. Blocks on the disk.
+/// Writes a subscription's properties, or deletes the record if there are none. Blocks on disk I/O.
 pub(crate) fn write(
     records: &Records,
     topic: TopicId,
@@ -42,18 +42,18 @@ pub(crate) fn write(
     Ok(())
 }
 
-/// What is known of a topic's subscriptions is removed with it.
+/// Deletes the properties of all subscriptions of a deleted topic.
 pub(crate) fn forget(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     Ok(records.delete_all(TABLE, &prefix(topic))?)
 }
 
 impl Subscription {
-    /// What is said of it.
+    /// Returns the subscription's properties.
     pub(crate) fn properties(&self) -> Arc<Properties> {
         Arc::clone(&self.properties.lock())
     }
 
-    /// To be called while nothing else of the topic's subscriptions changes. Blocks on the disk.
+    /// Replaces the properties. The caller must hold the topic's change lock. Blocks on disk I/O.
     pub(crate) fn set_properties(&self, properties: Properties) -> Result<(), BrokerError> {
         if self.durable {
             write(&self.topic.engine.records, self.topic.id, &self.name, &properties)?;

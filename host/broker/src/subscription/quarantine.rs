@@ -1,4 +1,4 @@
-//! What people do with messages that are set aside: look at them, let them back in, drop them.
+//! Quarantine administration: listing, releasing and dropping quarantined messages.
 
 use std::sync::Arc;
 
@@ -8,33 +8,35 @@ use weir_store::{MessagePlace, Position, Row, StoreError};
 use super::{Subscription, cursor};
 use crate::error::BrokerError;
 
-/// Rows that are read at a time.
+/// Rows per read.
 const PAGE: usize = 1000;
 
-/// A message that is set aside.
+/// A quarantined message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quarantined {
-    /// Where it lies.
+    /// The message's position and batch index.
     pub place: MessagePlace,
-    /// What is known of it.
+    /// The stored quarantine record.
     pub row: Row,
 }
 
-/// Which messages are meant.
+/// A selection of quarantined messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WhichQuarantined {
-    /// All that are set aside for the subscription.
+    /// All quarantined messages of the subscription.
     All,
-    /// These: of an entry one message, or all that are set aside.
+    /// The listed messages. An entry without a batch index selects all of its quarantined messages.
     These(Vec<(Position, Option<u32>)>),
 }
 
 type Rows = Vec<(MessagePlace, Row)>;
 
 impl Subscription {
-    /// Up to where entries may go: where all is acknowledged, and nothing is set aside. Blocks on the disk.
+    /// Returns the position up to which entries may be deleted, because all are acknowledged and none is
+    /// quarantined. Blocks on disk I/O.
     pub(crate) fn needs_nothing_up_to(&self) -> Result<Option<Position>, BrokerError> {
-        // Nothing is let back in between the two. What is set aside between them was open before.
+        // The lock prevents a release between the two reads. A message quarantined between them was still
+        // after the mark-delete position.
         let _none_is_written_meanwhile = self.deleted.lock();
         let mark = self.window.lock().mark_delete();
         if self.window.lock().aside().rows() == 0 {
@@ -44,7 +46,7 @@ impl Subscription {
         Ok(first.map_or(mark, |(place, _)| mark.min(cursor::before(place.position))))
     }
 
-    /// Messages that are set aside, in order: those behind `after`, at most `limit`. Blocks on the disk.
+    /// Returns up to `limit` quarantined messages after `after`, in order. Blocks on disk I/O.
     pub(crate) fn quarantined(
         &self,
         after: Option<MessagePlace>,
@@ -56,7 +58,8 @@ impl Subscription {
         Ok(rows.into_iter().map(|(place, row)| Quarantined { place, row }).collect())
     }
 
-    /// Those of one entry, and the entry's bytes if it is still there. Blocks on the disk.
+    /// Returns the quarantined messages of one entry, and the entry's bytes if it is still stored. Blocks on
+    /// disk I/O.
     pub(crate) fn quarantined_of(
         &self,
         position: Position,
@@ -72,13 +75,13 @@ impl Subscription {
         Ok((rows.into_iter().map(|(place, row)| Quarantined { place, row }).collect(), bytes))
     }
 
-    /// Lets messages back in: they are judged again, by what is in force. Blocks on the disk; gives back how
-    /// many they are, and the cursor's version that has them.
+    /// Releases messages for evaluation by the active filters. Returns their number and the cursor version
+    /// that includes the change. Blocks on disk I/O.
     pub(crate) fn release(&self, which: &WhichQuarantined) -> Result<(u64, u64), BrokerError> {
         self.change_rows(which, |subscription, messages| subscription.window.lock().release(messages))
     }
 
-    /// Acknowledges messages for good. Otherwise as [`release`](Self::release).
+    /// Permanently acknowledges messages. Returns the same values as [`release`](Self::release).
     pub(crate) fn drop_quarantined(&self, which: &WhichQuarantined) -> Result<(u64, u64), BrokerError> {
         self.change_rows(which, |subscription, messages| subscription.window.lock().drop_rows(messages))
     }
@@ -88,7 +91,7 @@ impl Subscription {
         which: &WhichQuarantined,
         change: impl Fn(&Self, &[(MessagePlace, u32)]),
     ) -> Result<(u64, u64), BrokerError> {
-        // What cannot be written now would be told as failed, and done later.
+        // Fail early. The change would otherwise be reported as failed, but still be persisted later.
         if let Some(paused) = self.topic.log.paused()
             && paused.is_of_everything()
         {
@@ -128,7 +131,7 @@ impl Subscription {
         Ok((changed, version))
     }
 
-    /// As they are to be, written or not. `deleted` is to be held.
+    /// Reads a page of rows, including pending changes. The caller must hold `deleted`.
     fn rows_after(&self, after: Option<MessagePlace>, limit: usize) -> Result<Rows, BrokerError> {
         let (records, topic) = (&self.topic.engine.records, self.topic.id);
         let mut from = after;
@@ -137,14 +140,14 @@ impl Subscription {
             let more = read.last().filter(|_| read.len() >= limit).map(|(last, _)| *last);
             let rows = self.window.lock().aside().overlay(read, from, limit);
             match more {
-                // All of a page may be about to go.
+                // Every row of this page may be pending deletion.
                 Some(last) if rows.is_empty() => from = Some(last),
                 _ => return Ok(rows),
             }
         }
     }
 
-    /// Those of one entry; at least one. `deleted` is to be held.
+    /// Reads the rows of one entry, and fails if there are none. The caller must hold `deleted`.
     fn rows_of(&self, position: Position, index: Option<u32>) -> Result<Rows, BrokerError> {
         let read = self.topic.engine.records.rows_of(self.topic.id, &self.name, position)?;
         let mut rows = self.window.lock().aside().overlay_entry(read, position);
@@ -164,7 +167,7 @@ fn sized(rows: Rows) -> Vec<(MessagePlace, u32)> {
     rows.into_iter().map(|(place, row)| (place, row.messages)).collect()
 }
 
-/// Resolves once the cursor has been written as of `version`.
+/// Resolves once the cursor has been persisted at `version`.
 pub(crate) async fn written(subscription: Arc<Subscription>, version: u64) -> Result<(), BrokerError> {
     if subscription.durable { cursor::written(subscription, version).await } else { Ok(()) }
 }

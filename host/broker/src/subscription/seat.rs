@@ -1,4 +1,4 @@
-//! A consumer as its subscription sees it: permits, a bounded queue, and what is out at it.
+//! Consumer state within a subscription: permits, a bounded delivery queue, and the unacknowledged parts.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use crate::budget::Share;
 use crate::pace::{Outgoing, OutgoingRates};
 use crate::stats::{ClientOrigin, ConsumerStats};
 
-/// Deliveries that wait for a consumer's connection: a client may give any number of permits and then not
-/// read, so permits alone bound nothing.
+/// Maximum number of deliveries queued for a consumer's connection. Permits alone are no bound, because a
+/// client can grant any number and then stop reading.
 const MAX_QUEUED_ENTRIES: usize = 256;
 
-/// Bytes that wait for a consumer's connection, after the first delivery.
+/// Size at which a consumer's queue is full. The first delivery is accepted regardless of its size.
 const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 
-/// With so many messages out at one consumer of a shared subscription, it gets no more. Pulsar:
+/// Unacknowledged messages at which a consumer of a shared subscription receives no more. Pulsar:
 /// `maxUnackedMessagesPerConsumer`.
 const MAX_UNACKED_MESSAGES: u64 = 50_000;
 
-/// Who a consumer says it is.
+/// The name and metadata that a consumer supplied.
 #[derive(Debug)]
 pub(crate) struct Who {
     pub name: String,
@@ -36,34 +36,34 @@ pub(crate) struct Seat {
     pub who: Arc<Who>,
     pub origin: ClientOrigin,
     pub batches: PartialBatches,
-    /// See [`ConsumerOptions::leaves_batches_open`].
+    /// See [`ConsumerOptions::never_acks_masked`].
     pub leaves_batches_open: bool,
-    /// When it last gave permits.
+    /// Time of the last flow command.
     pub last_flow: Option<SystemTime>,
     /// See [`Delivery::consumer_epoch`].
     pub epoch: Option<u64>,
     pub since: SystemTime,
     pub any_schema: bool,
-    /// The lower, the better; on failover and shared subscriptions.
+    /// Priority level on Failover and Shared subscriptions. Lower values take precedence.
     pub priority: i32,
-    /// The keys that it names for itself, on key-shared ones and as a reader.
+    /// The key hash ranges claimed by a Key_Shared consumer or a reader.
     pub ranges: Option<KeyRanges>,
-    /// Whether it is the one that gets everything; `None` where there is none.
+    /// Whether this is the active consumer, or `None` if the subscription is not Failover.
     pub active: watch::Sender<Option<bool>>,
-    /// Its connection's.
+    /// The delivery budget of the consumer's connection.
     pub share: Share,
-    /// Messages that it may still be sent. Negative after a batch larger than what was left.
+    /// Remaining permits. Negative after a batch that exceeded them.
     pub permits: i64,
-    /// It has given permits before.
+    /// Whether the consumer has ever granted permits.
     pub has_asked: bool,
     pub queue: VecDeque<Delivery>,
     queued_bytes: usize,
-    /// Parts in the queue or sent, and not acknowledged.
+    /// Parts that are queued or sent, and not acknowledged.
     pub out: BTreeSet<Part>,
-    /// Messages in them that are not acknowledged.
+    /// Unacknowledged messages in those parts.
     pub unacked: u64,
     pub outgoing: Outgoing,
-    /// Told of each delivery, and of the end.
+    /// Notified for each delivery and when the consumer is closed.
     pub wake: Arc<Notify>,
 }
 
@@ -100,7 +100,7 @@ impl Seat {
             && !(shared && self.unacked >= MAX_UNACKED_MESSAGES)
     }
 
-    /// How many entries it can take now, at most.
+    /// Returns the maximum number of entries that the consumer can accept now.
     pub(crate) fn entries_wanted(&self) -> u64 {
         let free = MAX_QUEUED_ENTRIES.saturating_sub(self.queue.len());
         u64::try_from(self.permits).unwrap_or(0).min(free as u64)
@@ -121,13 +121,13 @@ impl Seat {
         Some(delivery)
     }
 
-    /// A part is out at this consumer no more: `left` of its messages were not acknowledged. One that
-    /// was only queued gives its permits back.
+    /// Removes a part with `unacked` unacknowledged messages from this consumer. If it was only queued, its
+    /// permits are refunded.
     pub(crate) fn release(&mut self, part: Part, left: u64, queued: bool) {
         self.out.remove(&part);
         self.unacked = self.unacked.saturating_sub(left);
         if queued && let Some(at) = self.queue.iter().position(|delivery| delivery.part == part) {
-            let delivery = self.queue.remove(at).expect("it was just found");
+            let delivery = self.queue.remove(at).expect("the index was just found");
             self.queued_bytes -= delivery.entry.len();
             self.permits += i64::from(delivery.permits);
         }
@@ -153,13 +153,13 @@ impl Seat {
     }
 }
 
-/// Milliseconds since 1970.
+/// Converts a time to milliseconds since the Unix epoch.
 pub(crate) fn millis(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// As Pulsar writes a moment.
+/// Formats a time as Pulsar does (RFC 3339).
 pub(crate) fn moment(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time.max(UNIX_EPOCH)).to_string()
 }

@@ -1,4 +1,5 @@
-//! What a loaded cursor says of entries that have not been read since.
+//! Cursor snapshot: the acknowledgement state that a loaded cursor holds for entries that have not been read
+//! since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +10,13 @@ use super::cursor::{before, next};
 use super::part::Part;
 use super::window::Indexes;
 
-/// See the module's description.
+/// The acknowledged ranges, partly acknowledged batches and aliased parts of a loaded cursor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     done: Vec<(Position, Position)>,
     /// The unacknowledged messages under the producer's id. Empty if an entry has only aliased ones.
     partly: BTreeMap<Position, Arc<[u32]>>,
-    /// By entry and alias. Each entry is in `partly`, too.
+    /// Keyed by entry and alias. Each of these entries is also in `partial`.
     aliased: BTreeMap<(Position, u64), AliasedPart>,
 }
 
@@ -36,7 +37,7 @@ impl Snapshot {
         self.aliased.range((position, 0)..=(position, u64::MAX)).map(|(_, part)| part)
     }
 
-    /// The unacknowledged messages of an entry that have the producer's id; `None` if there are none.
+    /// Returns an entry's unacknowledged messages that have the producer's id, or `None` if there are none.
     pub(crate) fn unaliased(&self, position: Position) -> Option<Indexes> {
         match self.partly.get(&position) {
             Some(rest) => (!rest.is_empty()).then(|| Indexes::These(Arc::clone(rest))),
@@ -44,7 +45,7 @@ impl Snapshot {
         }
     }
 
-    /// All unacknowledged messages of an entry; `None` if there are none.
+    /// Returns all unacknowledged messages of an entry, or `None` if there are none.
     pub(crate) fn unacknowledged(&self, position: Position) -> Option<Indexes> {
         let Some(rest) = self.partly.get(&position) else { return self.unaliased(position) };
         let aliased = self.aliased_of(position).flat_map(|part| &part.indexes);
@@ -67,9 +68,10 @@ impl Snapshot {
         self.aliased_of(place.position).any(|part| part.indexes.contains(&place.index))
     }
 
-    /// Reopens parts that were done, given in ascending order with the size of their entries and their messages.
+    /// Reopens completed parts. They are given in ascending order, each with its entry's message count and
+    /// its indexes.
     pub(crate) fn reopen(&mut self, parts: Vec<(Part, u32, Vec<u32>)>) {
-        // Each run is cut at the reopened entries, in one pass.
+        // Split the acknowledged ranges at the reopened entries, in one pass.
         let mut opened = parts.iter().map(|(part, ..)| part.position).peekable();
         let mut done = Vec::with_capacity(self.done.len() + parts.len());
         for (after, up_to) in std::mem::take(&mut self.done) {
@@ -95,14 +97,14 @@ impl Snapshot {
         }
     }
 
-    /// Completes the part with this alias; returns whether there was one.
+    /// Completes the part with this alias, and returns whether it existed.
     pub(crate) fn forget_aliased(&mut self, id: Position) -> bool {
         let [first, last] = [0, u64::MAX].map(|entry| (Position { entry, ..id }, entry));
         let key = self.aliased.range(first..=last).map(|(key, _)| *key).find(|(_, alias)| *alias == id.entry);
         key.and_then(|key| self.aliased.remove(&key)).is_some()
     }
 
-    /// Removes and returns the aliased parts of the entries up to here.
+    /// Removes and returns the aliased parts of the entries up to and including `position`.
     pub(crate) fn take_aliased_up_to(&mut self, position: Position) -> Vec<AliasedPart> {
         let later = self.aliased.split_off(&(next(position), 0));
         std::mem::replace(&mut self.aliased, later).into_values().collect()
@@ -112,13 +114,13 @@ impl Snapshot {
         &self.done
     }
 
-    /// The batches of which a part is done, with how many messages are left of each.
+    /// Returns the partly acknowledged batches, each with its number of unacknowledged messages.
     pub(crate) fn partly(&self) -> Vec<(Position, u64)> {
         let left = |position| self.unacknowledged(position).map_or(0, |rest| u64::from(rest.count(0)));
         self.partly.keys().map(|position| (*position, left(*position))).collect()
     }
 
-    /// What was read is known better elsewhere.
+    /// Drops the state of entries that have been read, which the dispatch state now tracks.
     pub(crate) fn forget_up_to(&mut self, frontier: Position) {
         let runs = self.done.partition_point(|(_, up_to)| *up_to <= frontier);
         self.done.drain(..runs);
@@ -128,7 +130,7 @@ impl Snapshot {
         }
     }
 
-    /// Adds what lies behind the frontier.
+    /// Appends the state of the entries after `frontier` to `cursor`.
     pub(crate) fn append_to(&self, cursor: &mut CursorState, frontier: Option<Position>) {
         for (after, up_to) in &self.done {
             if Some(*up_to) > frontier {
@@ -153,12 +155,12 @@ mod tests {
         Position { ledger: 1, entry }
     }
 
-    /// How many messages an entry holds.
+    /// Returns the number of messages in an entry.
     fn messages(entry: u64) -> u32 {
         if entry.is_multiple_of(3) { 3 } else { 1 }
     }
 
-    /// The cursor that knows these messages as done.
+    /// Builds a cursor in which the messages marked in `done` are acknowledged.
     fn cursor(done: &BTreeMap<(u64, u32), bool>) -> CursorState {
         let mut cursor = CursorState::default();
         for entry in 0..ENTRIES {
@@ -178,7 +180,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_reopened_is_not_done_and_all_else_is_as_before(
+        fn reopen_affects_only_the_reopened_messages(
             done in prop::collection::vec(any::<bool>(), 3 * ENTRIES as usize),
             reopened in prop::collection::btree_set((0..ENTRIES, 0_u32..3), 0..20),
         ) {

@@ -1,7 +1,7 @@
-//! Whether a subscription waits at its cursor, for whoever asks.
+//! Pause status of a subscription, for statistics and diagnosis.
 //!
-//! The dispatching task finds out what holds delivery up when there is something to deliver and somebody to take
-//! it. Extensions come and go without either: so whoever asks has it looked at.
+//! The dispatcher detects a pause only when it has entries and an available consumer. Extensions can be
+//! loaded and unloaded at other times too, so a status query checks the chain itself.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use weir_filter::Chain;
 use super::Subscription;
 use super::window::Window;
 
-/// The chain between topic and subscription, kept as long as its binding does not change.
+/// The subscription's filter chain, cached until its binding changes.
 #[derive(Default)]
 pub(super) struct Covering {
     generation: Option<u64>,
@@ -20,7 +20,7 @@ pub(super) struct Covering {
 }
 
 impl Subscription {
-    /// The chain that covers it, if any does.
+    /// Returns the subscription's filter chain, if a binding covers it.
     pub(crate) fn chain(&self) -> Option<Arc<Chain>> {
         let bindings = &self.topic.engine.bindings;
         let generation = bindings.generation();
@@ -28,7 +28,7 @@ impl Subscription {
         if covering.generation != Some(generation) {
             let found = bindings.chain(&self.topic.name, &self.name);
             let chain = match (covering.chain.take(), found) {
-                // Another binding has changed: what is known of this one's filters is as true as before.
+                // Only another binding has changed, so retain this chain and the state of its filters.
                 (Some(known), Some(found)) if known.is_same(&found) => Some(known),
                 (_, found) => found,
             };
@@ -37,8 +37,7 @@ impl Subscription {
         covering.chain.clone()
     }
 
-    /// Its window, after a look whether its chain can be called: what is said of it while this is held is true.
-    /// Calls nothing.
+    /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.
     pub(super) fn looked_at(&self) -> MutexGuard<'_, Window> {
         let standing = self.chain().and_then(|chain| chain.standing());
         let reason = standing.map(|reason| reason.to_string());

@@ -1,17 +1,17 @@
-//! Where the process may end between two states that the disk knows, for tests.
+//! Fault injection points, at which tests simulate a crash between two persisted states.
 
-/// A place at which it may end.
+/// A point at which a test can inject a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Rows and the cursor that belongs to them are about to be written.
+    /// Quarantine rows and their cursor are about to be written.
     RowsUnwritten,
-    /// They are written, and nobody has been told.
+    /// Quarantine rows and their cursor have been written, but no caller has been notified.
     RowsWritten,
-    /// A seek is written, and rows of what it reopened are still there.
+    /// A seek has been written, but the rows of the messages that it reopened still exist.
     SeekWritten,
 }
 
-/// What happens at such a place: in use nothing does.
+/// The hook that runs at each fault point. Production code sets none.
 pub(crate) struct Steps(Option<Box<dyn Fn(Step) + Send + Sync>>);
 
 impl Steps {

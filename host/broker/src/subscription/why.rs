@@ -1,4 +1,4 @@
-//! Why a message was not delivered: where it is, and what filters decided about it.
+//! Delivery diagnosis: reports a message's state on a subscription, and the filter decisions about it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,101 +18,101 @@ use crate::error::BrokerError;
 use crate::stats::PausedStats;
 use crate::topic::Topic;
 
-/// How many decisions about one message are given, the last ones: a withheld one is judged again and again.
+/// Maximum number of recent decisions returned for a message. A withheld message is evaluated repeatedly.
 const DECISIONS: usize = 10;
 
-/// What is known of a message, as one subscription sees it.
+/// The diagnosis of one message on one subscription.
 #[derive(Clone, Debug)]
 pub struct Why {
-    /// Where it lies.
+    /// The message's position and batch index.
     pub place: MessagePlace,
-    /// How many messages its entry has; 1 if that is not stored any more.
+    /// The number of messages in its entry, or 1 if the entry is no longer stored.
     pub messages: u32,
-    /// Where it is, and why.
+    /// The message's delivery state.
     pub state: State,
-    /// Its entry; `None` if that is not stored any more.
+    /// The entry's bytes, or `None` if it is no longer stored.
     pub entry: Option<Bytes>,
-    /// What filters decided about it, the last time first: as far as is remembered.
+    /// The retained filter decisions about the message, newest first.
     pub decisions: Vec<Decision>,
-    /// The filters that stand between now, in order.
+    /// The subscription's current filters, in order.
     pub filters: Vec<ClassName>,
-    /// When the oldest decision was made that is remembered of this subscription, in milliseconds since 1970.
+    /// Time of the subscription's oldest retained decision, in milliseconds since the Unix epoch.
     pub remembered_since: Option<u64>,
 }
 
-/// Where a message is, and why. Moments are in milliseconds since 1970. What it displays is a sentence about the message,
-/// without its subject.
+/// The delivery state of a message. Times are in milliseconds since the Unix epoch. `Display` produces a
+/// sentence about the message, without the subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum State {
-    /// A filter said no: it is acknowledged.
+    /// A filter rejected the message, so it is acknowledged.
     Rejected,
-    /// A filter broke on it: it is acknowledged, as the binding says.
+    /// A filter failed on the message, and the failure policy discarded it.
     Discarded,
-    /// It was not kept back, and is acknowledged.
+    /// The message was not filtered out, and is acknowledged.
     Acknowledged,
-    /// It is acknowledged, and nothing says by whom.
+    /// The message is acknowledged, but the cause is not recorded.
     Done,
-    /// The subscription began behind it.
+    /// The message precedes the subscription's initial position.
     BeforeBegin,
-    /// The subscription was set to a place behind it.
+    /// A seek moved the cursor past the message.
     BehindSeek,
-    /// It was set aside after too many tries.
+    /// The message was quarantined after too many attempts.
     Quarantined(Row),
-    /// A consumer has it and has not acknowledged it, or it is on its way there.
+    /// The message is queued for a consumer, or sent and not yet acknowledged.
     Out {
-        /// Its name.
+        /// The consumer name.
         consumer: String,
-        /// How often it was sent.
+        /// The number of times that the message was sent.
         times: u32,
     },
-    /// Filters let it through, if there are any; no consumer can take it.
+    /// The message is deliverable, but no consumer is available.
     Waits {
-        /// Consumers that are connected.
+        /// The number of connected consumers.
         consumers: usize,
     },
-    /// This message of its key comes first, and a filter has put it off or broken on it.
+    /// The message waits for this earlier message with the same key, which is rescheduled or withheld.
     InLine(MessagePlace),
-    /// It is being read or judged.
+    /// The message is being read or evaluated.
     Judging,
-    /// Its producer does not want it delivered before this time.
+    /// The producer requested delayed delivery.
     Delayed {
-        /// When.
+        /// The delivery time.
         until: u64,
-        /// Consumers that are connected.
+        /// The number of connected consumers.
         consumers: usize,
     },
-    /// A filter wants to be asked again.
+    /// A filter rescheduled the message.
     Rescheduled {
-        /// When.
+        /// The time of the next evaluation.
         until: u64,
-        /// Consumers that are connected.
+        /// The number of connected consumers.
         consumers: usize,
     },
-    /// It could not be judged.
+    /// The message is withheld because its evaluation failed.
     Withheld {
-        /// When it is tried again.
+        /// The time of the next attempt.
         until: u64,
-        /// How often it was tried.
+        /// The number of attempts so far.
         times: u32,
-        /// Consumers that are connected.
+        /// The number of connected consumers.
         consumers: usize,
     },
-    /// Nothing is delivered to this subscription.
+    /// Delivery is paused for the subscription.
     Paused(PausedStats),
-    /// It has not been read yet.
+    /// The dispatcher has not read the message yet.
     Unread {
-        /// Messages that come before it.
+        /// The number of unread messages before it.
         before: u64,
-        /// Consumers that are connected.
+        /// The number of connected consumers.
         consumers: usize,
-        /// Those of them that can take something.
+        /// The number of consumers that can accept messages.
         takers: usize,
     },
 }
 
 impl State {
-    /// In one word.
+    /// Returns the state's name.
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Rejected => "rejected",
@@ -140,63 +140,68 @@ impl fmt::Display for State {
         let when = |until: &u64, consumers: &usize| {
             let left = until.saturating_sub(millis(SystemTime::now()));
             let then =
-                if left == 0 { "at once".to_owned() } else { format!("in {:.1} s", left as f64 / 1000.0) };
+                if left == 0 { "immediately".to_owned() } else { format!("in {:.1} s", left as f64 / 1000.0) };
             if *consumers == 0 { format!("{then}, if a consumer is connected by then") } else { then }
         };
         let nobody = "no consumer is connected";
         match self {
             Self::Rejected => f.write_str("was rejected by a filter, and is acknowledged for this subscription"),
             Self::Discarded => {
-                f.write_str("broke a filter, and is acknowledged for this subscription, as its binding says")
+                f.write_str("caused a filter failure, and was discarded for this subscription by the binding's \
+                     failure policy")
             }
             Self::Acknowledged => {
-                f.write_str("is acknowledged: it was delivered, or somebody had it skipped or expire")
+                f.write_str("is acknowledged: it was delivered, skipped or expired")
             },
             Self::Done => f.write_str(
-                "is acknowledged: by a consumer, by somebody who had it skipped or expire, or by a filter that rejected it before the first decision that is remembered; a restart forgets them all",
+                "is acknowledged: it was consumed, skipped or expired, or a filter rejected it \
+                     before the oldest retained decision; a restart clears the decision log",
             ),
             Self::BeforeBegin => {
-                f.write_str("was published before the place at which this subscription was made to begin")
+                f.write_str("was published before this subscription's initial position")
             }
-            Self::BehindSeek => f.write_str("lies before the place to which this subscription was set"),
+            Self::BehindSeek => f.write_str("precedes the position to which this subscription was reset"),
             Self::Quarantined(row) => write!(
                 f,
-                "is in quarantine: it was tried {} times, and the last time {}",
+                "is in quarantine after {} attempts; the last one ended with: {}",
                 row.times, row.reason
             ),
-            Self::Out { consumer, times: 0 } => write!(f, "is on its way to consumer {consumer:?}"),
+            Self::Out { consumer, times: 0 } => write!(f, "is queued for consumer {consumer:?}"),
             Self::Out { consumer, times: 1 } => {
                 write!(f, "was delivered to consumer {consumer:?}, which has not acknowledged it")
             }
             Self::Out { consumer, times } => write!(
                 f,
-                "was delivered {times} times, the last time to consumer {consumer:?}, which has not acknowledged it"
+                "was delivered {times} times, most recently to consumer {consumer:?}, which has not \
+                     acknowledged it"
             ),
             Self::Waits { consumers: 0 } => write!(f, "can be delivered, but {nobody}"),
             Self::Waits { .. } => f.write_str(
-                "can be delivered, but its consumer takes no more: it has asked for none, or has too many to acknowledge",
+                "can be delivered, but its consumer has no permits or too many unacknowledged \
+                     messages",
             ),
             Self::InLine(MessagePlace { position: Position { ledger, entry }, index }) => write!(
                 f,
-                "waits behind number {index} of {ledger}:{entry}, which has the same key and is to be judged again"
+                "is blocked by batch index {index} of {ledger}:{entry}, which has the same key and \
+                     will be evaluated again"
             ),
-            Self::Judging => f.write_str("is being judged"),
+            Self::Judging => f.write_str("is being evaluated"),
             Self::Delayed { until, consumers } => {
-                write!(f, "is not to be delivered yet, says its producer: {}", when(until, consumers))
+                write!(f, "was delayed by its producer and is due {}", when(until, consumers))
             }
             Self::Rescheduled { until, consumers } => {
-                write!(f, "was put off by a filter, which is asked again {}", when(until, consumers))
+                write!(f, "was rescheduled by a filter and will be evaluated again {}", when(until, consumers))
             }
             Self::Withheld { until, times, consumers } => write!(
                 f,
-                "could not be judged, {times} times so far, and is judged again {}",
+                "is withheld after {times} failed evaluations and will be evaluated again {}",
                 when(until, consumers)
             ),
-            Self::Paused(paused) => write!(f, "waits, as nothing is delivered: {}", paused.reason),
-            Self::Unread { consumers: 0, .. } => write!(f, "has not been read, as {nobody}"),
+            Self::Paused(paused) => write!(f, "is waiting because delivery is paused: {}", paused.reason),
+            Self::Unread { consumers: 0, .. } => write!(f, "has not been read because {nobody}"),
             Self::Unread { before, takers: 0, .. } => write!(
                 f,
-                "has not been read: {before} messages come before it, and no consumer takes more"
+                "has not been read: {before} messages come before it, and no consumer can accept more"
             ),
             Self::Unread { before, .. } => write!(f, "has not been read yet: {before} messages come before it"),
         }
@@ -204,10 +209,11 @@ impl fmt::Display for State {
 }
 
 impl Topic {
-    /// Why a subscription did not get a message, or that it did. `index` is its number in its batch.
+    /// Reports whether a message was delivered to a subscription, and if not, why. `index` is its batch
+    /// index.
     ///
     /// # Errors
-    /// When there is no such subscription or message, `index` is missing where its entry has several, or the store
+    /// Fails if the subscription or the message does not exist, `index` is missing for a batch, or the store
     /// cannot be read.
     pub async fn why(
         &self,
@@ -216,12 +222,12 @@ impl Topic {
         index: Option<u32>,
     ) -> Result<Why, BrokerError> {
         let subscription = self.subscription(subscription)?;
-        self.core().blocking("looking for a message", move |_| subscription.why(position, index)).await
+        self.core().blocking("diagnosing a message", move |_| subscription.why(position, index)).await
     }
 }
 
 impl Subscription {
-    /// Blocks on the disk.
+    /// Diagnoses one message. Blocks on disk I/O.
     fn why(&self, position: Position, index: Option<u32>) -> Result<Why, BrokerError> {
         let (position, index) = match is_alias(position) {
             true => self.behind_alias(position, index).map(|place| (place.position, Some(place.index)))?,
@@ -282,12 +288,12 @@ impl Subscription {
         Ok(Why { place, messages, state, entry, decisions, filters, remembered_since })
     }
 
-    /// The stored message that a consumer received under an alias.
+    /// Returns the stored message that a consumer received under an alias.
     fn behind_alias(&self, alias: Position, index: Option<u32>) -> Result<MessagePlace, BrokerError> {
         self.window.lock().resolve(alias, index.unwrap_or(0)).ok_or_else(|| {
             BrokerError::MessageNotFound(format!(
-                "{}:{} is a temporary id, which subscription {} cannot map to one unacknowledged message; \
-                 use the id that the producer was given",
+                "{}:{} is a temporary id that subscription {} cannot map to a single unacknowledged \
+                     message; use the id that was returned to the producer",
                 alias.ledger,
                 alias.entry.cast_signed(),
                 self.name
@@ -295,7 +301,7 @@ impl Subscription {
         })
     }
 
-    /// The entry there; `None` if it was and is not any more.
+    /// Returns the entry at `position`, or `None` if it has been deleted. Fails if it never existed.
     pub(crate) fn stored(&self, position: Position) -> Result<Option<StoredEntry>, BrokerError> {
         let topic = &self.topic;
         let read = self.read(position, 1, 0)?;
@@ -306,17 +312,18 @@ impl Subscription {
         let first = topic.log.bounds(topic.id)?.map(|(first, _)| first);
         match last {
             Some(last) if position > last => Err(BrokerError::MessageNotFound(format!(
-                "topic {} has no message {ledger}:{entry}; its last one is {}:{}",
+                "topic {} has no message {ledger}:{entry}; its last message is {}:{}",
                 topic.name, last.ledger, last.entry
             ))),
             None => Err(BrokerError::MessageNotFound(format!("topic {} has no messages", topic.name))),
             Some(_) if first.is_some_and(|first| position > first) => Err(BrokerError::MessageNotFound(
-                format!("topic {} has no message {ledger}:{entry}, and had none", topic.name),
+                format!("topic {} has no message {ledger}:{entry} and never had one", topic.name),
             )),
-            // A topic that has not lost any has its first one still.
+            // If no ledger has been deleted, a position before the first entry never existed.
             Some(_) if topic.log.taken_before(topic.id)?.first().is_some_and(|(_, before)| *before == 0) => {
                 Err(BrokerError::MessageNotFound(format!(
-                    "topic {} has no message {ledger}:{entry}, and had none: it begins behind that",
+                    "topic {} has no message {ledger}:{entry} and never had one; its first message \
+                         comes later",
                     topic.name
                 )))
             }
@@ -324,7 +331,7 @@ impl Subscription {
         }
     }
 
-    /// Which message of an entry is meant.
+    /// Validates a batch index against an entry. The index may be omitted for a single message.
     pub(crate) fn index_in(
         &self,
         position: Position,
@@ -335,18 +342,18 @@ impl Subscription {
         let partition = self.topic.name.partition().map_or(-1, i64::from);
         match (index, messages) {
             (Some(index), Some(messages)) if index >= messages => Err(BrokerError::MessageNotFound(format!(
-                "the batch {ledger}:{at} has {messages} messages, none with the number {index}"
+                "batch {ledger}:{at} has {messages} messages, so index {index} does not exist"
             ))),
             (None, Some(messages)) if messages > 1 => Err(BrokerError::Invalid(format!(
-                "{ledger}:{at} is a batch of {messages} messages; name one, from {ledger}:{at}:{partition}:0 to \
-                 {ledger}:{at}:{partition}:{}",
+                "{ledger}:{at} is a batch of {messages} messages; specify one, from \
+                     {ledger}:{at}:{partition}:0 to {ledger}:{at}:{partition}:{}",
                 messages - 1
             ))),
             (index, _) => Ok(index.unwrap_or(0)),
         }
     }
 
-    /// What is known of a message if it is set aside.
+    /// Returns the message's quarantine row, if it has one.
     fn set_aside(&self, place: MessagePlace) -> Result<Option<Row>, BrokerError> {
         match self.quarantined_of(place.position, Some(place.index)) {
             Ok((rows, _)) => Ok(rows.into_iter().next().map(|one| one.row)),
@@ -355,13 +362,13 @@ impl Subscription {
         }
     }
 
-    /// When its producer wants it delivered, if that is to come.
+    /// Returns the entry's delivery time, if it is in the future.
     fn delayed_until(&self, entry: Option<&StoredEntry>) -> Option<u64> {
         let at = self.topic.engine.decoder.head(&entry?.bytes).deliver_at?;
         (at > millis(SystemTime::now())).then_some(at)
     }
 
-    /// Messages between what was read and an entry that was not.
+    /// Returns the number of unread messages before `position`.
     fn unread_before(&self, position: Position) -> Result<u64, BrokerError> {
         let frontier = self.window.lock().frontier();
         let count = |after| self.topic.log.count_after(self.topic.id, after);

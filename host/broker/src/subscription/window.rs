@@ -1,25 +1,40 @@
-//! What a subscription knows of the entries between its mark-delete position and the last one it read,
-//! and of the consumers that share them. No I/O, no tasks, no clock: the time is passed in.
+//! Dispatch state: a subscription's consumers, and its entries between the mark-delete position and the last
+//! entry read (the *frontier*). It has no I/O or tasks, and the caller passes in the time.
 //!
-//! The unit is the [`Part`]: the messages of an entry that share one message id. Most entries have one part. A part that
-//! was read and is not done is *open*, and in one place at a time: ready to be read once more, busy (being read and
-//! evaluated), prepared (its bytes are here, no consumer can take it), out at a consumer, or waiting (a filter rescheduled
-//! it or failed on it). Parts that are done are forgotten: each open one remembers which entry lay before it, and that is
-//! all the cursor needs.
+//! The unit is the [`Part`]: the messages of an entry that share one message id. Most entries have one part.
+//! A part that has been read and is not complete is *open*, and is in one of these states:
 //!
-//! **One id, one part.** A part is sent only when all its messages are accepted. Those that have to wait move to a new
-//! part with an alias (`aliases`), and the cursor is stored before the accepted ones are sent. A whole-entry
+//! - ready: it must be read again;
+//! - busy: it is being read and evaluated;
+//! - prepared: its bytes are in memory, but no consumer is available;
+//! - dispatched: it is queued for a consumer, or sent;
+//! - waiting: a filter rescheduled it or failed on it.
+//!
+//! Completed parts are not tracked. Each open part records the position of the preceding entry, which is all
+//! that the cursor needs.
+//!
+//! **One id, one part.** A part is sent only when all its messages are accepted. Messages that must wait move
+//! to a new part with an alias, and the cursor is persisted before the accepted ones are sent. A whole-entry
 //! acknowledgement is therefore valid at any time and from any consumer.
 //!
-//! `entry` has what is known of one part. What is done with it is in `reading`, `outcomes`, `consumers`, `sharing` (which
-//! consumer gets what; by key: `keys`; messages in several entries: `pieces`; what filters say of one consumer:
-//! `offering`), `acknowledging`, `passing`, `pausing` and `quarantine`; where it is, for people who ask, in `whereabouts`;
-//! what a client means by an index, in `numbering`; what it may have dropped, in `recipients`; what clients have from the
-//! process before, in `restarts`.
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `entry` | The state of one part |
+//! | `reading`, `outcomes` | Planning reads, and applying evaluation results |
+//! | `consumers` | Connection, permits and redelivery |
+//! | `consumer_selection`, `key_shared` | Choosing the consumer for an entry |
+//! | `chunks` | Chunked messages |
+//! | `consumer_verdicts` | Verdicts that depend on the consumer |
+//! | `acknowledging`, `batch_index` | Acknowledgements, and the meaning of their batch indexes |
+//! | `aliases` | Parts that leave their batch's id |
+//! | `recipients` | Deliveries that a client may have dropped |
+//! | `ack_after_restart` | Deliveries made by the previous process |
+//! | `non_persistent`, `pausing`, `quarantine` | Non-persistent topics, pauses and quarantine |
+//! | `message_status` | The status of one message, for diagnosis |
 //!
-//! Growth: some 300 bytes for each open entry, at most 100,000 (`MAX_OPEN_ENTRIES`), and 4 bytes for each
-//! message of those acknowledged in part, at most 4 million (`MAX_OPEN_MESSAGES`); nothing for a done one, so
-//! any number of rejected entries may lie behind one that is not acknowledged.
+//! Memory: about 300 bytes per open entry, for at most 100,000 (`MAX_OPEN_ENTRIES`), and 4 bytes per message
+//! of a partly acknowledged entry, for at most 4 million (`MAX_OPEN_MESSAGES`). Completed entries cost
+//! nothing, so any number of rejected entries may follow an unacknowledged one.
 
 mod acknowledging;
 mod aliases;
@@ -65,36 +80,36 @@ use crate::figures::SubscriptionFigures;
 use crate::pace::Outgoing;
 use crate::stats::{FilterStats, PausedStats};
 
-/// What to do next.
+/// The dispatcher's next action.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Read entries that were read before.
+    /// Read entries again.
     Replay { from: Position, max_entries: usize },
-    /// Read new ones.
+    /// Read new entries.
     Read { from: Position, max_entries: usize },
-    /// Nothing, until something happens or the time comes.
+    /// Wait for an event, or until the given time.
     Idle { until: Option<Instant> },
-    /// Nothing, until a consumer can take something.
+    /// Wait until a consumer is available.
     NoTaker,
 }
 
-/// What the options say.
+/// The configured limits of a subscription.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub withhold_first_pause: Duration,
     pub withhold_longest_pause: Duration,
     pub max_withheld: usize,
-    /// After so many tries a message is set aside; 0: never.
+    /// Attempts after which a message is quarantined. 0 disables quarantine.
     pub quarantine_after: u32,
     pub max_quarantined: usize,
     pub max_read_entries: usize,
-    /// The topic is not persistent: what is sent is done.
+    /// Whether the topic is non-persistent, so that a part is complete once it is sent.
     pub is_passing: bool,
-    /// How often the store has been opened; it keeps aliases unique.
+    /// The number of times that the store has been opened. It makes aliases unique.
     pub incarnation: u64,
 }
 
-/// See the file's head.
+/// The in-memory state of a subscription. See the module documentation.
 pub(crate) struct Window {
     pub(super) kind: Option<SubscriptionType>,
     limits: Limits,
@@ -111,84 +126,85 @@ pub(crate) struct Window {
     recipients: Recipients,
     before: SentBefore,
     rewrites: Rewrites,
-    /// Entries that were acknowledged and are not read yet: clients had them from the process before.
+    /// Unread entries that clients have acknowledged after receiving them from the previous process.
     early: BTreeSet<Position>,
     early_up_to: Option<Position>,
-    /// Entries beyond the frontier of which a message was released: what was acknowledged early is not about it.
+    /// Entries after the frontier with a message released from quarantine. Early acknowledgements do not
+    /// apply to it.
     released: BTreeSet<Position>,
-    /// What the cursor knew beyond the frontier when it was loaded.
+    /// The loaded cursor's state for the entries after the frontier.
     resumed: Snapshot,
     pub(super) seats: BTreeMap<u64, Seat>,
-    /// Their priority levels, ascending.
+    /// The consumers' priority levels, ascending.
     levels: Vec<i32>,
     next_seat: u64,
-    /// Which partition of its topic this is about.
+    /// The topic's partition index.
     partition: Option<u32>,
-    /// Who gets everything, on a failover subscription.
+    /// The active consumer of a Failover subscription.
     active: Option<u64>,
-    /// Who gets what, on a key-shared one …
+    /// The key assignment of a Key_Shared subscription.
     keys: Option<Box<Keys>>,
-    /// … and which of the `ready` are to be read for somebody who can take them.
+    /// On a Key_Shared subscription, the `ready` parts to read for consumers that are available.
     wanted: BTreeSet<Part>,
     pieces: Pieces,
     last_served: u64,
-    /// Grows with each seek: what was read before one is dropped.
+    /// Incremented to invalidate reads in progress, for example by a seek.
     epoch: u64,
-    /// Grows with each change of what the cursor has to remember.
+    /// Incremented by every change that the cursor must persist.
     version: u64,
-    /// What the cursor says of filters, but for the names of `recipients`.
+    /// The cursor's filter state, except for the consumer names, which are in `recipients`.
     filtered: Option<Filtered>,
-    /// Nothing is handed out before this version is written.
+    /// The cursor version that must be persisted before anything more is dispatched.
     needed: u64,
-    /// No client has an entry behind this one, from us or from the process before.
+    /// The highest position that this process or a previous one may have sent.
     sent_up_to: Option<Position>,
     withheld: usize,
     rescheduled: usize,
-    /// Messages that are withheld only because they could not be set aside.
+    /// Messages that are due for quarantine but could not be quarantined.
     overdue: usize,
     aside: Aside,
     paused: Option<Pause>,
-    /// How many new entries the next read takes.
+    /// The number of new entries to request in the next read.
     reach: usize,
-    /// New entries are read before those that are ready once more.
+    /// Whether new entries are read before replays.
     new_first: bool,
-    /// Why nothing new is read, if it is because of withheld messages.
+    /// Set if waiting messages prevent new entries from being read.
     held: Option<PausedStats>,
     filter: FilterStats,
-    /// Up to where nothing was ever read here, and why not.
+    /// The position up to which this process has never read, and the reason.
     began: (Option<Position>, Began),
-    /// The last entry of which something may be delivered, and where that ends; where the cursor was set, if
-    /// nothing since.
+    /// The last entry with a deliverable message, and its extent. If there has been none, the position at
+    /// which the cursor started.
     accepted: Option<(Position, Extent)>,
-    /// To all consumers, those that are gone included.
+    /// Counters for all consumers, including disconnected ones.
     pub(super) outgoing: Outgoing,
     pub(super) redelivered: u64,
-    /// Messages that waited too long.
+    /// Expired messages.
     pub(super) expired: u64,
 }
 
-/// What a window adds to a subscription's statistics.
+/// The subscription statistics that come from the dispatch state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WindowStats {
     pub open_entries: u64,
     pub open_messages: u64,
     pub unacked_messages: u64,
     pub ready: u64,
-    /// Messages whose producer's delay has not passed.
+    /// Messages whose delivery time has not been reached.
     pub delayed: u64,
     pub frontier: Option<Position>,
     pub mark_delete: Option<Position>,
     pub runs: u64,
-    /// Done runs beyond the frontier.
+    /// Acknowledged ranges after the frontier.
     pub resumed: Vec<(Position, Position)>,
-    /// Batches beyond the frontier of which a part is done, with the number of messages that are left.
+    /// Partly acknowledged batches after the frontier, each with its number of unacknowledged messages.
     pub resumed_partly: Vec<(Position, u64)>,
     pub filter: FilterStats,
     pub paused: Option<PausedStats>,
 }
 
 impl Window {
-    /// As a cursor left it; `rows` are where messages lie that are set aside.
+    /// Restores the state from a cursor. `rows` are the positions of the quarantined messages.
     pub(crate) fn resume(
         cursor: CursorState,
         rows: Vec<MessagePlace>,
@@ -202,7 +218,7 @@ impl Window {
         let resumed = Snapshot::of(cursor);
         let is_done =
             |place: &MessagePlace| Some(place.position) <= mark_delete || resumed.is_message_done(*place);
-        // Where the cursor was moved back over a message, it comes again by itself.
+        // If the cursor was moved back over a message, its row is stale and the message is delivered again.
         let (count, stale): (Vec<_>, Vec<_>) = rows.into_iter().partition(is_done);
         let version = u64::from(!stale.is_empty());
         Self {
@@ -253,7 +269,7 @@ impl Window {
         }
     }
 
-    /// The number of the cursor's state: grows with each change.
+    /// Returns the cursor version, which increases with every change.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -262,17 +278,17 @@ impl Window {
         self.epoch
     }
 
-    /// The last entry that was read.
+    /// Returns the last entry that was read.
     pub(crate) fn frontier(&self) -> Option<Position> {
         self.frontier
     }
 
-    /// Everything up to here is done.
+    /// Returns the position up to which all entries are complete.
     pub(crate) fn mark_delete(&self) -> Option<Position> {
         self.open.first_key_value().map_or(self.frontier, |(_, open)| open.previous)
     }
 
-    /// What the cursor has to remember. Looks at every open part.
+    /// Builds the cursor to persist. Visits every open part.
     pub(crate) fn cursor(&self) -> CursorState {
         let mut cursor = self.cursor_at(self.mark_delete());
         let mut parts = self.open.iter().peekable();
@@ -294,18 +310,18 @@ impl Window {
         cursor
     }
 
-    /// The cursor with nothing acknowledged after `mark_delete`.
+    /// Builds a cursor with nothing acknowledged after `mark_delete`.
     pub(crate) fn cursor_at(&self, mark_delete: Option<Position>) -> CursorState {
         let (rewritten_up_to, filtered) = (self.rewrites.to_store(), self.filtered());
         CursorState { mark_delete, rewritten_up_to, filtered, ..CursorState::default() }
     }
 
-    /// The open parts of one entry.
+    /// Returns the open parts of one entry.
     fn parts_of(&self, position: Position) -> impl Iterator<Item = (Part, &Open)> {
         self.open.range(Part::of(position)..=Part::last_of(position)).map(|(part, open)| (*part, open))
     }
 
-    /// Moves an open part; whatever its old place kept of it is taken out there.
+    /// Moves an open part to a new state, and updates the indexes of the old and new states.
     fn put(&mut self, part: Part, place: Place) {
         self.leave_place(part);
         let Some(open) = self.open.get_mut(&part) else { return };
@@ -370,7 +386,7 @@ impl Window {
         }
     }
 
-    /// What filters have said; `None` if none has.
+    /// Returns the filter statistics, or `None` if no message has been evaluated.
     pub(crate) fn judged(&self) -> Option<FilterStats> {
         (!self.filter.is_empty()).then(|| self.filter.clone())
     }
@@ -412,6 +428,6 @@ impl Window {
     }
 }
 
-/// The consumer has been closed.
+/// Error: the consumer has been closed.
 #[derive(Debug)]
 pub(crate) struct Closed;

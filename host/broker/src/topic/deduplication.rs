@@ -1,11 +1,12 @@
-//! Deduplication: what a producer sends once more, because it did not hear of the first time, is stored once.
+//! Message deduplication: an entry that a producer resends because it missed the receipt is stored only once.
 //!
-//! Of each producer the highest sequence id that is stored is remembered, by its name. That is written down now and then,
-//! with the position up to which it holds; what lies behind is read again when the topic is loaded. So it is exact after
-//! a crash, and costs an entry no write of its own. Ledgers stay until they are not needed for that.
+//! The highest stored sequence id is tracked per producer name. A snapshot is persisted periodically, with
+//! the position that it covers, and later entries are replayed when the topic is loaded. The state is
+//! therefore exact after a crash, without a write per entry. Ledgers are retained until the snapshot covers
+//! them.
 //!
-//! Of a batch that begins with what is stored and goes on behind it, all is stored: nothing is lost, where Pulsar drops
-//! what is new in it.
+//! A batch that starts with duplicates and continues with new messages is stored whole. Nothing is lost,
+//! whereas Pulsar drops the new messages.
 //!
 //! Source: Pulsar `MessageDeduplication`.
 
@@ -26,31 +27,32 @@ use crate::subscription::next;
 
 const SEQUENCES: &str = "sequence-ids";
 
-/// What is known is written down after so many entries, or four times as many as there are producers. Pulsar:
-/// `brokerDeduplicationEntriesInterval`.
+/// A snapshot is written after this many entries, or after four times the number of producers if that is
+/// larger. Pulsar: `brokerDeduplicationEntriesInterval`.
 const BETWEEN_WRITES: usize = 1_000;
 
-/// The most producers of a topic that are remembered; those that sent nothing for the longest time are forgotten.
-/// Pulsar: `brokerDeduplicationMaxNumberOfProducers`.
+/// Maximum number of producers tracked per topic. The least recently active are evicted. Pulsar:
+/// `brokerDeduplicationMaxNumberOfProducers`.
 const MAX_REMEMBERED: usize = 10_000;
 
-/// Entries that one read takes when a topic is loaded.
+/// Limits for each read of the replay when a topic is loaded.
 const READ_ENTRIES: usize = 256;
 const READ_BYTES: usize = 4 << 20;
 
-/// What producers have sent.
+/// The deduplication state of a topic.
 #[derive(Default)]
 pub(crate) struct Sequences {
-    /// Read for each entry; the rest is looked at only if it is set.
+    /// Checked for every entry. The other fields are used only if it is set.
     is_on: AtomicBool,
-    /// Lock order: `changing`, `known`.
+    /// Serializes enabling, disabling and snapshot writes. Held across disk I/O, on blocking threads. While
+    /// deduplication is enabled, it holds the guard that stops the writer task.
     ///
-    /// Held on blocking threads, across the disk: one turns it on or off, or writes, at a time. Holds what ends the task
-    /// that writes, while it is on.
+    /// Lock order: `change_lock`, then `state`.
     changing: Mutex<Option<DropGuard>>,
-    /// Held for moments.
+    /// Held briefly.
     known: Mutex<Known>,
-    /// Told when it is time to write, and when nothing of a producer is under way any more or it is turned off.
+    /// `snapshot_due` wakes the writer task. `settled` is notified when a producer has no appends in flight,
+    /// or deduplication is disabled.
     unwritten: Notify,
     settled: Notify,
 }
@@ -58,22 +60,22 @@ pub(crate) struct Sequences {
 #[derive(Default)]
 struct Known {
     producers: BTreeMap<String, Sent>,
-    /// All entries up to here are counted in.
+    /// The last entry that this state covers.
     up_to: Option<Position>,
-    /// The same of what is written down.
+    /// The last entry that the persisted snapshot covers.
     written: Option<Position>,
-    /// Entries since then.
+    /// Entries since the last snapshot.
     unwritten: usize,
-    /// Grows with each entry.
+    /// A logical clock that advances with each entry.
     now: u64,
 }
 
 #[derive(Default)]
 struct Sent {
-    /// The highest sequence id that is stored.
+    /// The highest stored sequence id.
     last: Option<u64>,
     under_way: usize,
-    /// When it was heard of last.
+    /// The logical time of the producer's last entry.
     at: u64,
 }
 
@@ -102,7 +104,8 @@ impl Known {
         self.producers.retain(|_, sent| sent.at >= first_kept || sent.under_way > 0);
     }
 
-    /// Takes the place of what was known. What is under way still is: its end is counted, and waited for.
+    /// Replaces `state` with `self`, preserving the in-flight counts, because those appends will still
+    /// complete and are waited for.
     fn replace(mut self, known: &mut Self) {
         for (name, sent) in std::mem::take(&mut known.producers) {
             if sent.under_way > 0 {
@@ -122,7 +125,7 @@ fn key(topic: TopicId) -> String {
     format!("{:016x}", topic.0)
 }
 
-/// What has been written of a topic's producers is removed with it.
+/// Deletes a topic's deduplication snapshot.
 pub(super) fn forget(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     Ok(records.delete_all(SEQUENCES, &key(topic))?)
 }
@@ -132,7 +135,7 @@ impl Sequences {
         self.is_on.load(Ordering::Acquire)
     }
 
-    /// An entry of this producer is about to be queued.
+    /// Records that an entry of this producer is about to be queued.
     pub(crate) fn queue(&self, producer: &str) {
         let mut known = self.known.lock();
         match known.producers.get_mut(producer) {
@@ -144,7 +147,7 @@ impl Sequences {
         }
     }
 
-    /// What has become of it. To be called for all entries in the order in which they lie.
+    /// Records the result of an append. Must be called for all entries, in storage order.
     pub(crate) fn queued(&self, producer: &str, sequence: Option<Sequence>, position: Option<Position>) {
         let mut known = self.known.lock();
         if let Some(position) = position {
@@ -165,7 +168,7 @@ impl Sequences {
         }
     }
 
-    /// The highest sequence id that is stored of a producer, once nothing of it is under way.
+    /// Returns a producer's highest stored sequence id, after its in-flight appends have finished.
     pub(crate) async fn last_of(&self, producer: &str) -> Option<u64> {
         loop {
             let settled = self.settled.notified();
@@ -183,18 +186,18 @@ impl Sequences {
 }
 
 impl Core {
-    /// Begins, or ends, to remember what producers have sent, as policies say now. Blocks on the disk.
+    /// Enables or disables deduplication according to the current policy. Blocks on disk I/O.
     pub(crate) fn deduplicate(self: &Arc<Self>) -> Result<(), BrokerError> {
         let sequences = &self.sequences;
         let mut writing = sequences.changing.lock();
-        // Looked up under the lock: of two changes at once, the later one holds.
+        // Read the policy under the lock, so that the later of two concurrent changes wins.
         let on = self.engine.policies.rule(&self.name).deduplication;
         if self.passing.is_some() || on == sequences.is_on() {
             return Ok(());
         }
         let (records, key) = (&self.engine.records, key(self.id));
         if !on {
-            // First: if that fails, it is still on, and is turned off later.
+            // Delete first: if that fails, deduplication stays enabled and a later call disables it.
             records.delete_all(SEQUENCES, &key)?;
             sequences.is_on.store(false, Ordering::Release);
             Known::default().replace(&mut sequences.known.lock());
@@ -204,7 +207,7 @@ impl Core {
         }
         let mut known = Known::default();
         match records.get::<Row>(SEQUENCES, &key)? {
-            // It begins with what comes from now on.
+            // Without a snapshot, tracking starts with the next entry.
             None => {
                 known.up_to = *self.last.borrow();
                 records.put(SEQUENCES, &key, &known.row())?;
@@ -228,7 +231,7 @@ impl Core {
         Ok(())
     }
 
-    /// Takes up what was stored after the last write.
+    /// Replays the entries stored after the last snapshot.
     fn read_again(&self, known: &mut Known) -> Result<(), BrokerError> {
         loop {
             let from = known.up_to.map_or(Position { ledger: 0, entry: 0 }, next);
@@ -246,8 +249,8 @@ impl Core {
         }
     }
 
-    /// Writes down what is known; gives back up to where no entry is needed for it any more. `None`: nothing is
-    /// remembered. Blocks on the disk.
+    /// Writes a snapshot, and returns the position up to which deduplication no longer needs the entries.
+    /// Returns `None` if deduplication is disabled. Blocks on disk I/O.
     pub(crate) fn write_sequences(&self) -> Result<Option<Option<Position>>, BrokerError> {
         let _one_at_a_time = self.sequences.changing.lock();
         if !self.sequences.is_on() {
@@ -268,7 +271,7 @@ impl Core {
     }
 }
 
-/// Writes down what is known when it is time, until the topic ends or `stop`.
+/// Writes a snapshot whenever one is due, until the topic closes or `stop` is cancelled.
 async fn keep_written(core: Arc<Core>, stop: CancellationToken) {
     let mut end = core.end.subscribe();
     loop {
@@ -280,9 +283,9 @@ async fn keep_written(core: Arc<Core>, stop: CancellationToken) {
         match core.blocking("writing sequence ids", |core| core.write_sequences()).await {
             Ok(None) => return,
             Ok(Some(_)) => {}
-            // The next entries bring it up again.
+            // The next entries trigger another attempt.
             Err(error) => {
-                tracing::warn!(topic = %core.name, %error, "sequence ids not written; trying again later");
+                tracing::warn!(topic = %core.name, %error, "failed to persist sequence ids; will retry");
             }
         }
     }
@@ -293,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_that_sent_nothing_for_longest_are_forgotten() {
+    fn evicts_the_least_recently_active_producers() {
         let mut known = Known::default();
         let busy = Sent { under_way: 1, ..Sent::default() };
         known.producers.insert("busy".to_owned(), busy);

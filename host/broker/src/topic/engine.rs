@@ -1,4 +1,4 @@
-//! What all topics share, and what the subscriptions of one need of it.
+//! Shared context: the services common to all topics, and the part of a topic that its subscriptions use.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,10 +31,10 @@ use crate::trouble::Trouble;
 
 use super::deduplication::Sequences;
 
-/// What all topics share.
+/// The services and state that all topics share.
 pub(crate) struct Engine {
     pub(crate) log: Arc<dyn EntryLog>,
-    /// What may wait to be written to it.
+    /// The store's budget for queued writes.
     pub(crate) room: Arc<weir_store::Room>,
     pub(crate) records: Records,
     pub(crate) bindings: Arc<Bindings>,
@@ -45,77 +45,78 @@ pub(crate) struct Engine {
     pub(crate) offloads: Arc<Offloads>,
     pub(crate) policies: TopicPolicies,
     pub(crate) schemas: Schemas,
-    /// What may be in memory on its way to consumers.
+    /// The memory budget for pending deliveries.
     pub(crate) budget: Arc<Budget>,
     pub(crate) left_open: LeftOpen,
-    /// What filters decided lately.
+    /// Recent filter decisions.
     pub(crate) decisions: Decisions,
-    /// What people have judged, for nobody.
+    /// The limiter for dry runs.
     pub(crate) inspections: Inspections,
-    /// What waits in memory because it is stored nowhere.
+    /// The memory used by the inboxes of non-persistent topics.
     pub(crate) passing: Room,
     /// The tasks of all subscriptions.
     pub(crate) tasks: TaskTracker,
     /// Appends that are not durable yet.
     pub(crate) appends: TaskTracker,
-    /// Ends all subscriptions.
+    /// Stops all subscriptions.
     pub(crate) stop: CancellationToken,
-    /// Dropped and not drained: nothing more is written, as after the end of the process.
+    /// Set if the broker was dropped without a drain. Nothing more is written, as after a process exit.
     pub(crate) abandoned: AtomicBool,
-    /// What tests do between two writes.
+    /// The hook through which tests inject faults between writes.
     pub(crate) steps: Steps,
-    /// How often this store has been opened: part of generated names.
+    /// The number of times that this store has been opened. It is part of generated names.
     pub(crate) opened: u64,
     pub(crate) next_producer: AtomicU64,
-    /// Of all subscriptions together.
+    /// Tracks failing cursor writes across all subscriptions.
     pub(crate) unwritten_cursors: Arc<Trouble>,
 }
 
-/// The part of a topic that its subscriptions need.
+/// The part of a topic that its subscriptions use.
 pub(crate) struct Core {
     pub(crate) name: TopicName,
     pub(crate) id: TopicId,
     pub(crate) engine: Arc<Engine>,
-    /// Where its entries go.
+    /// The topic's entry log.
     pub(crate) log: Arc<dyn EntryLog>,
-    /// The same, if it is not persistent.
+    /// The same log with its concrete type, if the topic is non-persistent.
     pub(crate) passing: Option<Arc<Passing>>,
     /// The last durable entry.
     pub(crate) last: watch::Sender<Option<Position>>,
-    /// Whether it has ended, and why.
+    /// Whether the topic is open, or why it was closed.
     pub(crate) end: watch::Sender<End>,
     pub(crate) sharers: Sharers,
     pub(super) scans: TopicScans,
-    /// What its producers have sent.
+    /// The deduplication state.
     pub(crate) sequences: Sequences,
     pub(super) entries_in: AtomicU64,
     pub(super) messages_in: AtomicU64,
     pub(super) bytes_in: AtomicU64,
-    /// Of these two. Held for moments.
+    /// The rates of `messages_in` and `bytes_in`. Held briefly.
     pub(super) pace: Mutex<Pace<2>>,
-    /// When offloading it failed last, in milliseconds since 1970.
+    /// Time of the last failed offload, in milliseconds since the Unix epoch.
     pub(super) offload_failed_at: AtomicU64,
-    /// What was sent to subscriptions that are gone. Grow under the topic's lock only.
+    /// Messages and bytes dispatched by deleted subscriptions. Incremented only under the topic's lock.
     pub(super) messages_out_before: AtomicU64,
     pub(super) bytes_out_before: AtomicU64,
 }
 
-/// How a loaded topic ends.
+/// The lifecycle state of a loaded topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// It has not.
+    /// The topic is in service.
     Open,
-    /// It is being deleted, which may fail.
+    /// A deletion is in progress, and may still fail.
     Deleting,
-    /// It is gone.
+    /// The topic has been deleted.
     Deleted,
-    /// It will be loaded anew.
+    /// The topic has been unloaded, and can be loaded again.
     Unloaded,
 }
 
 impl Core {
-    /// Queues an entry; what is received is where it went, once it is durable. `sent` is who sent it, and its sequence, where
-    /// that is remembered; `room` is what was taken for it.
+    /// Queues an entry. The receiver yields its position once it is durable. `dedup` holds the producer and
+    /// the sequence id if deduplication is enabled, and `reservation` the write capacity reserved for the
+    /// entry.
     pub(crate) fn append(
         self: &Arc<Self>,
         series: &Series,
@@ -132,7 +133,8 @@ impl Core {
             self.sequences.queue(&producer.name);
         }
         let done = Box::new(move |result: Result<Position, StoreError>| {
-            // Not only when the client takes its receipt: others wait for it.
+            // Release the capacity now, rather than when the client reads its receipt, because others are
+            // waiting for it.
             drop(room);
             if let Ok(position) = result {
                 core.entries_in.fetch_add(1, Ordering::Relaxed);
@@ -147,7 +149,7 @@ impl Core {
             if let Some((producer, sequence)) = sent {
                 core.sequences.queued(&producer.name, sequence, result.as_ref().ok().copied());
             }
-            // The producer may have gone: then nobody wants to know.
+            // The producer may have disconnected.
             drop(tell.send(result));
             drop(under_way);
         });
@@ -155,18 +157,18 @@ impl Core {
         told
     }
 
-    /// As those see it who take turns at judging.
+    /// Returns the filter scheduler's view of this topic.
     pub(crate) fn scanned(&self) -> Scanned<'_> {
         let appended = self.entries_in.load(Ordering::Relaxed);
         Scanned { all: &self.engine.scans, id: self.id, scans: &self.scans, appended }
     }
 
-    /// When an entry was published, for statistics: 0 if that cannot be read.
+    /// Returns an entry's publish time for statistics, or 0 if it cannot be read.
     pub(super) fn publish_time(&self, entry: &StoredEntry) -> u64 {
         self.engine.decoder.publish_time(&entry.bytes).unwrap_or(0)
     }
 
-    /// Runs something that blocks on the disk.
+    /// Runs `work` on a blocking thread. `operation` names it in errors.
     pub(crate) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         what: &'static str,
@@ -191,7 +193,7 @@ impl Core {
         .await
     }
 
-    /// The ends for whom this is the last entry, with so many messages of it.
+    /// Returns the topic's bounds with the given last entry and message count.
     pub(crate) async fn ends_with(
         self: &Arc<Self>,
         last: Option<(Position, u32)>,
@@ -200,7 +202,7 @@ impl Core {
             let Some((first, _)) = core.log.bounds(core.id)? else { return Ok(None) };
             let read = |(position, messages)| {
                 let entry = core.log.read(core.id, position, 1, 0)?.into_iter().next();
-                // It may have been deleted since.
+                // The entry may have been deleted since.
                 let entry = entry
                     .filter(|entry| entry.position == position)
                     .map_or_else(Bytes::new, |entry| entry.bytes);
@@ -211,7 +213,7 @@ impl Core {
         .await
     }
 
-    /// The mark-delete position that makes `to` the next thing read.
+    /// Returns the mark-delete position at which `to` is read next.
     pub(crate) async fn find(self: &Arc<Self>, to: SeekTo) -> Result<Option<Position>, BrokerError> {
         match to {
             SeekTo::Earliest => Ok(None),
@@ -222,31 +224,31 @@ impl Core {
         }
     }
 
-    /// The position before the first entry published at or after `time`. Blocks on the disk, for some sixty
-    /// reads of one entry, however many there are.
+    /// Returns the position before the first entry published at or after `time`. Blocks on about sixty
+    /// single-entry reads, regardless of the topic's size.
     pub(super) fn before_time(&self, time: u64) -> Result<Option<Position>, BrokerError> {
         let Some((first, last)) = self.log.bounds(self.id)? else { return Ok(None) };
         self.before_time_in(first..next(last), time)
     }
 
-    /// The same of the entries of a range.
+    /// Like [`before_time`](Self::before_time), but searches only `range`.
     pub(super) fn before_time_in(
         &self,
         among: Range<Position>,
         time: u64,
     ) -> Result<Option<Position>, BrokerError> {
         let number = |at: Position| u128::from(at.ledger) << 64 | u128::from(at.entry);
-        let half = |half: u128| u64::try_from(half).expect("half of 128 bits has 64");
+        let half = |half: u128| u64::try_from(half).expect("half of a u128 fits in a u64");
         let position = |number: u128| Position {
             ledger: half(number >> 64),
             entry: half(number & u128::from(u64::MAX)),
         };
-        // All before `low` were published earlier; none at or behind `high` was.
+        // Invariant: all entries before `low` were published before `time`, and none at or after `high` was.
         let Range { start: mut low, end: mut high } = among.clone();
         while low < high {
             let middle = position(number(low) + (number(high) - number(low)) / 2);
             let entry = self.log.read(self.id, middle, 1, 0)?.into_iter().next();
-            // One whose time cannot be read belongs to those before it.
+            // An entry whose publish time cannot be read counts as earlier.
             let earlier = entry.filter(|entry| {
                 self.engine.decoder.publish_time(&entry.bytes).map_or(true, |published| published < time)
             });
@@ -258,7 +260,7 @@ impl Core {
         Ok((low > among.start).then(|| before(low)).flatten())
     }
 
-    /// Blocks on the disk for [`Start::Since`].
+    /// Returns the cursor for a new subscription. Blocks on disk I/O for [`StartPosition::Since`].
     pub(super) fn start_at(&self, start: Start) -> Result<CursorState, BrokerError> {
         let mark_delete = match start {
             Start::Earliest => None,
@@ -269,7 +271,8 @@ impl Core {
         Ok(CursorState { mark_delete, ..CursorState::default() })
     }
 
-    /// Beyond the last entry (ids of a topic that was deleted since) a cursor would miss what comes next.
+    /// Clamps a position to the last entry. A cursor beyond it, from the id of a deleted topic for example,
+    /// would skip new messages.
     fn up_to_last(&self, mark_delete: Option<Position>) -> Option<Position> {
         mark_delete.min(*self.last.borrow())
     }

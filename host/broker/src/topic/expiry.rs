@@ -1,8 +1,9 @@
-//! Messages that have waited too long are acknowledged for those who did not, and those that somebody wants skipped.
+//! Message expiry and skipping: the broker acknowledges messages on behalf of a subscription.
 //!
-//! When they were published is what their producers say, within a ledger; a ledger that was closed long enough ago is
-//! over whatever they say, and one that was begun since is not: that is told by our clock. So no message has to be read
-//! but of one ledger, and none from the object store, which may be slow while other topics wait for their turn.
+//! Expiry uses the broker's clock for whole ledgers. A ledger that was closed before the cutoff has expired
+//! entirely, and one that was created after it has not. Producers' publish times are used only within the one
+//! ledger that spans the cutoff. No other ledger is read, and nothing is read from the object store, which
+//! could be slow and delay other topics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +16,20 @@ use crate::retention::now;
 use crate::subscription::Subscription;
 
 impl Topic {
-    /// Acknowledges the next entries of a subscription, so many or all there are, whoever has them.
+    /// Acknowledges up to `entries` of a subscription's oldest unacknowledged entries, even if they are
+    /// dispatched.
     ///
     /// # Errors
-    /// When there is no such subscription, or the store cannot be read.
+    /// Fails if the subscription does not exist or the store cannot be read.
     pub async fn skip(&self, subscription: &str, entries: u64) -> Result<(), BrokerError> {
         let subscription = self.subscription(subscription)?;
         self.core.blocking("skipping messages", move |_| subscription.skip(entries)).await
     }
 
-    /// Has everything of a subscription expire that was published longer ago than that.
+    /// Expires a subscription's messages that are older than `age`.
     ///
     /// # Errors
-    /// As [`skip`](Self::skip).
+    /// See [`skip`](Self::skip).
     pub async fn expire_older(
         self: &Arc<Self>,
         subscription: &str,
@@ -35,12 +37,12 @@ impl Topic {
     ) -> Result<(), BrokerError> {
         let (topic, subscription) = (Arc::clone(self), self.subscription(subscription)?);
         let before = now().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-        self.core.blocking("having messages expire", move |_| topic.expire(&[subscription], before)).await
+        self.core.blocking("expiring messages", move |_| topic.expire(&[subscription], before)).await
     }
 
-    /// Acknowledges everything that was published before this time, in milliseconds since 1970, for all subscriptions. Of
-    /// an offloaded ledger, once all of it is so old. What a filter breaks on and is set aside stays so. Blocks on the
-    /// disk.
+    /// Expires the messages published before `before`, in milliseconds since the Unix epoch, for the given
+    /// subscriptions. An offloaded ledger expires only as a whole. Quarantined messages stay quarantined.
+    /// Blocks on disk I/O.
     ///
     /// Source: Pulsar `PersistentMessageExpiryMonitor`.
     pub(super) fn expire(&self, subscriptions: &[Arc<Subscription>], before: u64) -> Result<(), BrokerError> {

@@ -1,4 +1,4 @@
-//! A topic's ledgers: telling of them, and looking after them.
+//! Ledger statistics and maintenance for a topic.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,10 +12,11 @@ use crate::retention::{Retention, now};
 use crate::subscription::Subscription;
 
 impl Topic {
-    /// What it tells of its ledgers and cursors: one row a ledger, and a few reads a subscription.
+    /// Returns the ledger and cursor statistics. This costs one row read per ledger and a few reads per
+    /// subscription.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn internal_stats(&self) -> Result<InternalStats, BrokerError> {
         let subscriptions = self.state.lock().subscriptions.clone();
         let count = move |core: &Arc<Core>| {
@@ -31,10 +32,10 @@ impl Topic {
         self.core.blocking("counting", count).await
     }
 
-    /// Deletes the ledgers that nobody needs and retention does not keep, now and not at the next look.
+    /// Deletes the unneeded ledgers outside the retention policy now, instead of at the next retention check.
     ///
     /// # Errors
-    /// When the store cannot read or write.
+    /// Fails if the store cannot be read or written.
     pub async fn trim(self: &Arc<Self>) -> Result<(), BrokerError> {
         let topic = Arc::clone(self);
         let trim = move |core: &Arc<Core>| {
@@ -44,11 +45,11 @@ impl Topic {
         self.core.blocking("deleting ledgers", trim).await
     }
 
-    /// Acknowledges everything for all subscriptions, whoever has it, and deletes it, whatever retention says. A message
-    /// that is set aside for a subscription stays, and with it the ledgers from its own on: they go in order.
+    /// Acknowledges all messages for all subscriptions and deletes them, regardless of retention. Ledgers are
+    /// deleted in order, so a quarantined message retains its ledger and all later ones.
     ///
     /// # Errors
-    /// When the store cannot read or write; some of it is gone then.
+    /// Fails if the store cannot be read or written. Some ledgers may already have been deleted.
     pub async fn truncate(self: &Arc<Self>) -> Result<(), BrokerError> {
         let topic = Arc::clone(self);
         let truncate = move |core: &Arc<Core>| {
@@ -56,7 +57,7 @@ impl Topic {
             let Some(last) = *core.last.borrow() else { return Ok(()) };
             let subscriptions = || topic.subscriptions_unless_closed().unwrap_or_default();
             subscriptions().iter().for_each(|subscription| subscription.finish_up_to(last));
-            // Those that came meanwhile keep what they have not read.
+            // Subscriptions created in the meantime retain their unread entries.
             let Some(subscriptions) = topic.subscriptions_unless_closed() else { return Ok(()) };
             let go_on = || !core.engine.stop.is_cancelled();
             core.delete_unneeded(&subscriptions, Retention::default(), now(), &go_on)
@@ -64,13 +65,14 @@ impl Topic {
         self.core.blocking("deleting ledgers", truncate).await
     }
 
-    /// Takes up what has changed in what holds for it. Blocks on the disk.
+    /// Applies changes to the topic's effective policy. Blocks on disk I/O.
     pub(crate) fn follow_policies(&self) -> Result<(), BrokerError> {
         self.core.deduplicate()
     }
 
-    /// Has messages expire, closes the open ledger if its time has come, and deletes those that nobody needs; `now` is in
-    /// milliseconds since 1970. Blocks on the disk; between two steps `go_on` is asked.
+    /// Expires messages, rolls the open ledger if it is due, and deletes unneeded ledgers. `now` is in
+    /// milliseconds since the Unix epoch. Blocks on disk I/O, and stops between steps if `should_continue`
+    /// returns false.
     pub(crate) fn look_after(
         &self,
         retention: Retention,
@@ -97,8 +99,8 @@ impl Topic {
 }
 
 impl Core {
-    /// Deletes the ledgers that none of these subscriptions needs and `retention` does not keep. Whoever subscribes or seeks
-    /// meanwhile gets what is there then. Blocks on the disk.
+    /// Deletes the ledgers that these subscriptions do not need and that are outside `retention`. A
+    /// concurrent subscribe or seek sees whichever ledgers remain. Blocks on disk I/O.
     fn delete_unneeded(
         &self,
         subscriptions: &[Arc<Subscription>],

@@ -1,4 +1,4 @@
-//! A topic's older ledgers on their way to the object store: asked for, or by themselves.
+//! Manual and automatic offloading of a topic's ledgers to the object store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,38 +14,39 @@ use crate::error::BrokerError;
 use crate::internal::spell;
 use crate::retention::now;
 
-/// How an offload that was asked for stands. Kept in memory: after a restart none has run.
+/// The status of a manual offload. It is held in memory, so a restart resets it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffloadStatus {
-    /// Whether it runs, and how it ended.
+    /// Whether the offload is running, or how it ended.
     pub status: Status,
-    /// Bytes of messages that are offloaded …
+    /// Message bytes offloaded so far.
     pub done_bytes: u64,
-    /// … of so many that are to be.
+    /// Message bytes to offload in total.
     pub total_bytes: u64,
 }
 
-/// An offload goes on when its topic is unloaded: whoever loads that meanwhile shares this with it.
+/// A topic's offload state. An offload continues when its topic is unloaded, and shares this state with the
+/// reloaded topic.
 #[derive(Default)]
 pub(crate) struct Offloading {
-    /// Held for moments.
+    /// The status of the last manual offload. Held briefly.
     asked_for: Mutex<OffloadStatus>,
-    /// Whoever offloads this topic has it.
+    /// Held for the duration of an offload.
     turn: tokio::sync::Mutex<()>,
-    /// Whether somebody waits for that who will look at everything.
+    /// Whether an automatic offload is already waiting for `lock`. It will check all ledgers.
     waiting: AtomicBool,
 }
 
 impl Topic {
-    /// How the last offload that was asked for stands.
+    /// Returns the status of the last manual offload.
     pub(crate) fn offload_status(&self) -> OffloadStatus {
         self.offloading.asked_for.lock().clone()
     }
 
-    /// Begins to offload everything in front of a position, and does not wait for it.
+    /// Starts offloading the ledgers before a position, without waiting for the result.
     ///
     /// # Errors
-    /// When one that was asked for runs. What else goes wrong is told by the status, as Pulsar does.
+    /// Fails if a manual offload is already running. As in Pulsar, other errors are reported in the status.
     pub(crate) fn trigger_offload(self: &Arc<Self>, before: Position) -> Result<(), BrokerError> {
         let mut asked_for = self.offloading.asked_for.lock();
         if asked_for.status == Status::Running {
@@ -63,13 +64,13 @@ impl Topic {
                     Status::Error(error.to_string())
                 }
             };
-            // Copies on disk may have to go at once.
+            // Local copies may be due for deletion immediately.
             topic.offload_what_is_due();
         });
         Ok(())
     }
 
-    /// Offloads, in the background, what is to be offloaded by itself, and drops copies on disk whose time is over.
+    /// Spawns an automatic offload, unless one is already queued.
     pub(crate) fn offload_what_is_due(self: &Arc<Self>) {
         if !self.is_persistent() || self.offloading.waiting.swap(true, Ordering::AcqRel) {
             return;
@@ -79,15 +80,16 @@ impl Topic {
             if let Err(error) = topic.offload_by_itself().await
                 && !topic.core.engine.stop.is_cancelled()
             {
-                tracing::warn!(topic = %topic.name(), %error, "ledgers not offloaded; trying again later");
+                tracing::warn!(topic = %topic.name(), %error, "automatic offload failed; will retry");
             }
         });
     }
 
-    /// Offloads what is to be offloaded by itself, and drops copies on disk whose time is over.
+    /// Offloads the ledgers that exceed a threshold, and deletes the local copies whose deletion lag has
+    /// passed.
     pub(crate) async fn offload_by_itself(&self) -> Result<(), BrokerError> {
         let _turn = self.offloading.turn.lock().await;
-        // What is closed from here on needs another look.
+        // A ledger that closes from now on needs another run.
         self.offloading.waiting.store(false, Ordering::Release);
         let (core, offloads) = (&self.core, &self.core.engine.offloads);
         let rule = offloads.policies.rule(&core.name);
@@ -95,11 +97,12 @@ impl Topic {
         let ledgers = core.look_at_ledgers().await?;
         let wanted = of_numbers(&ledgers, &due(&as_closed(&ledgers), rule.automatic, now()));
         let offloaded = core.offload(wanted, |_| ()).await;
-        // Also after a failure: what was offloaded before has nothing to do with it.
+        // Delete local copies even after a failure, which does not affect ledgers that were offloaded
+        // earlier.
         offloaded.and(core.drop_copies().await)
     }
 
-    /// Gives back the first ledger that stays.
+    /// Offloads the ledgers before a position, and returns the id of the first ledger that is not offloaded.
     async fn offload_before(&self, before: Position) -> Result<u64, BrokerError> {
         let _turn = self.offloading.turn.lock().await;
         let ledgers = self.core.look_at_ledgers().await?;
@@ -107,7 +110,7 @@ impl Topic {
             let at = spell(Some(before).filter(|before| before.ledger <= i64::MAX as u64));
             return Err(BrokerError::Invalid(format!("Invalid position for offload: {at}")));
         }
-        // Whoever asks is to know, though there may be nothing to move yet.
+        // Report the missing object store even if there is nothing to offload yet.
         if self.core.engine.offloads.store.address().is_none() {
             return Err(StoreError::NoObjectStore.into());
         }
@@ -119,14 +122,14 @@ impl Topic {
         Ok(first_kept.map_or(0, |one| one.ledger))
     }
 
-    /// It is unloaded.
+    /// Hands the offload state to the broker when the topic is unloaded.
     pub(crate) fn leave_offloading(&self) {
         self.core.engine.offloads.leave(self.core.id, &self.offloading);
     }
 }
 
 impl Core {
-    /// Does something that blocks, once few enough other topics do.
+    /// Runs blocking work after acquiring one of `permits`.
     async fn one_of_few<T: Send + 'static>(
         self: &Arc<Self>,
         few: &Semaphore,
@@ -140,8 +143,8 @@ impl Core {
         self.one_of_few(&self.engine.offloads.looks, |core| Ok(core.log.ledgers(core.id)?)).await
     }
 
-    /// Offloads ledgers, each in its turn with those of other topics; `told` hears how many bytes are done. A ledger that
-    /// cannot be read does not keep the others from it; a store that fails does.
+    /// Offloads ledgers, acquiring a permit for each so that topics alternate. `on_progress` receives the
+    /// bytes done. A damaged ledger is skipped, but a store failure ends the run.
     async fn offload(
         self: &Arc<Self>,
         wanted: Vec<LedgerInfo>,
@@ -150,7 +153,7 @@ impl Core {
         let (mut before, mut failed, mut dropped_at) = (0, None, Instant::now());
         for one in wanted {
             if dropped_at.elapsed() >= self.engine.options.retention.check {
-                // A backlog may take hours, and the disk is to be spared meanwhile.
+                // A backlog can take hours, so free disk space in the meantime.
                 let _told_in_the_log = self.drop_copies().await;
                 dropped_at = Instant::now();
             }
@@ -167,7 +170,7 @@ impl Core {
         failed.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Offloads a ledger; again, if it is offloaded already.
+    /// Offloads a ledger, or offloads it again if it already was.
     fn offload_one(&self, one: &LedgerInfo, told: &(dyn Fn(u64) + Sync)) -> Result<(), StoreError> {
         let offloads = &self.engine.offloads;
         let hear = |done| {
@@ -187,7 +190,7 @@ impl Core {
                 );
                 Ok(())
             }
-            // Deleted meanwhile.
+            // The ledger was deleted in the meantime.
             Err(StoreError::CannotOffload { .. }) => Ok(()),
             Err(error) => {
                 offloads.tally.failures.fetch_add(1, Ordering::Relaxed);
@@ -197,7 +200,8 @@ impl Core {
         }
     }
 
-    /// Drops the copies on disk whose time is over, and offloads again what has lost its object.
+    /// Deletes the local copies whose deletion lag has passed, and offloads ledgers again whose object is
+    /// missing.
     async fn drop_copies(self: &Arc<Self>) -> Result<(), BrokerError> {
         let offloads = &self.engine.offloads;
         let (lag, mut failed) = (offloads.policies.rule(&self.name).deletion_lag, None);
@@ -211,9 +215,9 @@ impl Core {
                 Local::Gone => continue,
                 Local::Kept | Local::Going => Self::drop_copy,
             };
-            // One whose object is not good keeps its copy on disk, and none of the others.
+            // A bad object makes only its own ledger retain the local copy.
             if let Err(error) = self.one_of_few(&offloads.turns, move |core| Ok(work(core, &one)?)).await {
-                tracing::warn!(topic = %self.name, ledger = one.ledger, %error, "the copy on disk stays");
+                tracing::warn!(topic = %self.name, ledger = one.ledger, %error, "failed to delete the local copy of an offloaded ledger");
                 failed.get_or_insert(error);
                 if !self.one_of_few(&offloads.turns, |core| Ok(core.engine.offloads.store.answers())).await? {
                     break;
@@ -226,8 +230,8 @@ impl Core {
     fn drop_copy(&self, one: &LedgerInfo) -> Result<(), StoreError> {
         let (topic, ledger) = (&self.name, one.ledger);
         match self.engine.offloads.store.drop_local(self.id, ledger, &|| !self.engine.stop.is_cancelled()) {
-            Ok(true) => tracing::info!(%topic, ledger, "only the object of a ledger is left"),
-            // Given up, or deleted meanwhile.
+            Ok(true) => tracing::info!(%topic, ledger, "deleted the local copy of an offloaded ledger"),
+            // The deletion was cancelled, or the ledger was deleted in the meantime.
             Ok(false) | Err(StoreError::CannotOffload { .. }) => {}
             Err(error @ StoreError::NotKept { .. }) => {
                 tracing::warn!(%topic, ledger, %error, "offloading the ledger again");
@@ -239,7 +243,7 @@ impl Core {
     }
 }
 
-/// Whether there is a ledger that the position lies in, or begins.
+/// Returns whether a position is within an existing ledger or at its start.
 ///
 /// Source: Pulsar `ManagedLedgerImpl.asyncOffloadPrefix`, `isValidPosition`.
 fn is_a_position(ledgers: &[LedgerInfo], at: Position) -> bool {

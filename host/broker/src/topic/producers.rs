@@ -1,11 +1,11 @@
-//! A topic's producers: who may come, beside whom, and who has to wait.
+//! Producer admission: access modes, fencing, and the queue for exclusive access.
 //!
-//! One that is alone on its topic has an epoch: a number that grows each time another one is alone there, and is written
-//! down before anything is taken of it. So one that comes back after another has been there is known by its old number,
-//! also after a restart, and what it still had under way is refused.
+//! An exclusive producer has a topic epoch. The epoch increases with each new exclusive producer, and is
+//! persisted before that producer can publish. A producer that reconnects after another has held the topic is
+//! recognized by its old epoch, even after a restart, and its pending messages are rejected.
 //!
-//! Source of the rules: Pulsar PIP-68, `AbstractTopic.incrementTopicEpochIfNeeded`. One thing is other here: a producer
-//! that comes back while its old connection is not known to be dead takes its own place, and is not fenced by itself.
+//! Source: Pulsar PIP-68, `AbstractTopic.incrementTopicEpochIfNeeded`. Unlike in Pulsar, a producer that
+//! reconnects before its old connection is known to be dead replaces itself instead of being fenced.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,22 +23,22 @@ use crate::stats::ClientOrigin;
 
 const EPOCHS: &str = "topic-epochs";
 
-/// How a producer shares its topic with others.
+/// A producer's access mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessMode {
-    /// With others that do.
+    /// Shares the topic with other shared producers.
     #[default]
     Shared,
-    /// It is alone, or refused.
+    /// Requires exclusive access, and is rejected if there are other producers.
     Exclusive,
-    /// It is alone, once all others have gone.
+    /// Waits for exclusive access until all other producers have disconnected.
     WaitForExclusive,
-    /// It is alone: others are thrown out.
+    /// Takes exclusive access by fencing the other producers.
     ExclusiveWithFencing,
 }
 
 impl AccessMode {
-    /// As Pulsar's statistics name it.
+    /// Returns the name used in Pulsar's statistics.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "Shared",
@@ -49,26 +49,26 @@ impl AccessMode {
     }
 }
 
-/// How a producer comes.
+/// The parameters of a new producer.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerOptions {
-    /// Its name; without one it gets one that no producer of this store ever had.
+    /// The producer name. If it is `None`, the broker generates a name that is unique for this store.
     pub name: Option<String>,
-    /// What the client says of itself.
+    /// Metadata supplied by the client.
     pub metadata: BTreeMap<String, String>,
-    /// Its client, for statistics.
+    /// The client's address and version, for statistics.
     pub origin: ClientOrigin,
-    /// Whether it wants to be alone.
+    /// The access mode.
     pub access: AccessMode,
-    /// The topic's epoch when it was there before.
+    /// The topic epoch from the producer's previous connection.
     pub epoch: Option<u64>,
 }
 
-/// Producers that are there, and those that want to be alone.
+/// The connected producers, and those waiting for exclusive access.
 #[derive(Default)]
 pub(super) struct Producers {
     pub(super) there: BTreeMap<String, Arc<Badge>>,
-    /// Who is alone.
+    /// Id of the exclusive producer.
     alone: Option<u64>,
     waiting: VecDeque<Waiting>,
     epoch: Option<u64>,
@@ -76,40 +76,40 @@ pub(super) struct Producers {
 
 struct Waiting {
     badge: Arc<Badge>,
-    /// The epoch that it came with.
+    /// The epoch that the producer presented.
     epoch: Option<u64>,
     turn: oneshot::Sender<Result<u64, BrokerError>>,
 }
 
-/// A producer that is not refused.
+/// The result of admitting a producer.
 pub enum Admitted {
-    /// It is there.
+    /// The producer is connected.
     Now(Producer),
-    /// It waits until it is alone.
+    /// The producer is waiting for exclusive access.
     Later(Queued),
 }
 
-/// A producer that waits until it is alone. Dropping this gives up its place.
+/// A producer that is waiting for exclusive access. Dropping it leaves the queue.
 pub struct Queued {
     producer: Producer,
     turn: oneshot::Receiver<Result<u64, BrokerError>>,
 }
 
 impl Queued {
-    /// Its name: the one it came with, or one made for it.
+    /// Returns the producer name, as given by the client or generated.
     pub fn name(&self) -> &str {
         self.producer.name()
     }
 
-    /// Resolves when it is alone.
+    /// Resolves when the producer gains exclusive access.
     ///
     /// # Errors
-    /// [`BrokerError::ProducerFenced`] when another one has thrown out all that waited; when the topic is closed, or the
-    /// epoch cannot be written.
+    /// Returns [`BrokerError::ProducerFenced`] if another producer fences the waiting ones. Also fails if the
+    /// topic is closed or the epoch cannot be written.
     pub async fn ready(self) -> Result<Producer, BrokerError> {
         let Self { mut producer, turn } = self;
         let epoch = turn.await.map_err(|_closed| {
-            BrokerError::Closing(format!("producer {} waited for a topic that was closed", producer.name()))
+            BrokerError::Closing(format!("the topic was closed while producer {} was waiting for exclusive access", producer.name()))
         })??;
         producer.begin_epoch(epoch).await?;
         producer.resume().await;
@@ -118,7 +118,7 @@ impl Queued {
 }
 
 impl Producers {
-    /// As the store knows them.
+    /// Loads the topic epoch from the store.
     pub(super) fn load(records: &Records, topic: TopicId) -> Result<Self, BrokerError> {
         Ok(Self { epoch: records.get(EPOCHS, &key(topic))?, ..Self::default() })
     }
@@ -127,7 +127,7 @@ impl Producers {
         self.there.is_empty() && self.waiting.is_empty()
     }
 
-    /// How many wait.
+    /// Returns the number of waiting producers.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -136,7 +136,7 @@ impl Producers {
         self.epoch
     }
 
-    /// Somebody else was alone since it was there.
+    /// Fails if another producer has had exclusive access since `epoch`.
     fn check_epoch(&self, epoch: Option<u64>) -> Result<(), BrokerError> {
         match (epoch, self.epoch) {
             (Some(old), Some(now)) if old < now => Err(BrokerError::ProducerFenced(format!(
@@ -150,7 +150,7 @@ impl Producers {
         self.there.values().find(|badge| Some(badge.id) == self.alone).map_or("", |badge| &badge.name)
     }
 
-    /// Takes the place of one that is alone; gives back the epoch that begins with it.
+    /// Grants exclusive access to a producer, and returns its epoch.
     fn take(&mut self, badge: Arc<Badge>, epoch: Option<u64>) -> u64 {
         let epoch = epoch.unwrap_or_else(|| self.epoch.map_or(0, |epoch| epoch.saturating_add(1)));
         self.epoch = Some(epoch);
@@ -159,10 +159,10 @@ impl Producers {
         epoch
     }
 
-    /// Closes all that are there, and refuses all that wait.
+    /// Closes all connected producers and rejects all waiting ones.
     fn throw_out(&mut self) {
         for waiting in self.waiting.drain(..) {
-            // Who waited may have gone.
+            // The waiting producer may have disconnected.
             let _gone = waiting.turn.send(Err(BrokerError::ProducerFenced("Fenced out".to_owned())));
         }
         for badge in std::mem::take(&mut self.there).into_values() {
@@ -171,7 +171,7 @@ impl Producers {
         self.alone = None;
     }
 
-    /// All go, as the topic does.
+    /// Closes all producers because the topic is closing.
     pub(super) fn close(&mut self) {
         self.waiting.clear();
         for badge in std::mem::take(&mut self.there).into_values() {
@@ -181,7 +181,7 @@ impl Producers {
 
     fn remove(&mut self, badge: &Badge) {
         self.waiting.retain(|waiting| waiting.badge.id != badge.id);
-        // Its name may be another's by now.
+        // Another producer may have taken the name in the meantime.
         if self.there.get(&badge.name).is_some_and(|known| known.id == badge.id) {
             self.there.remove(&badge.name);
         }
@@ -195,7 +195,7 @@ impl Producers {
             }
             let epoch = self.take(Arc::clone(&badge), epoch);
             if turn.send(Ok(epoch)).is_err() {
-                // It is being dropped, and will find itself gone.
+                // The producer is being dropped, and its own removal will do nothing.
                 self.there.remove(&badge.name);
                 self.alone = None;
             }
@@ -203,7 +203,7 @@ impl Producers {
     }
 }
 
-/// What has been written of a topic's producers is removed with it.
+/// Deletes the stored epoch and deduplication snapshot of a deleted topic.
 pub(crate) fn forget(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     records.delete_all(EPOCHS, &key(topic))?;
     deduplication::forget(records, topic)
@@ -214,10 +214,10 @@ fn key(topic: TopicId) -> String {
 }
 
 impl Topic {
-    /// Adds a producer that shares the topic, as [`admit`](Self::admit) does.
+    /// Adds a shared producer. See [`admit`](Self::admit).
     ///
     /// # Errors
-    /// As there.
+    /// See [`admit`](Self::admit).
     pub fn add_producer(
         self: &Arc<Self>,
         name: Option<String>,
@@ -225,17 +225,21 @@ impl Topic {
     ) -> Result<Producer, BrokerError> {
         match self.let_in(ProducerOptions { name, metadata, ..ProducerOptions::default() })? {
             (Admitted::Now(producer), _) => Ok(producer),
-            (Admitted::Later(_), _) => unreachable!("who shares the topic does not wait"),
+            (Admitted::Later(_), _) => unreachable!("a shared producer is never queued"),
         }
     }
 
-    /// Adds a producer, or has it wait for its turn.
+    /// Adds a producer, or queues it for exclusive access.
     ///
     /// # Errors
-    /// [`BrokerError::ProducerBusy`] when one of that name is connected, or another one is alone;
-    /// [`BrokerError::ProducerFenced`] when it wants to be alone and is not, or another one was since it was there;
-    /// [`BrokerError::Invalid`] when its name is longer than [`MAX_CLIENT_NAME_BYTES`](crate::subscription::MAX_CLIENT_NAME_BYTES) or
-    /// its metadata too much; when there are too many; when the topic is being deleted; when its epoch cannot be written.
+    /// - [`BrokerError::ProducerBusy`] if a producer with this name is connected, or the topic has an
+    ///   exclusive producer.
+    /// - [`BrokerError::ProducerFenced`] if exclusive access is denied, or the producer's epoch is outdated.
+    /// - [`BrokerError::Invalid`] if the name is longer than
+    ///   [`MAX_CLIENT_NAME_BYTES`](crate::subscription::MAX_CLIENT_NAME_BYTES), or the metadata is too large.
+    ///
+    /// Also fails if the producer limit is reached, the topic is being deleted, or the epoch cannot be
+    /// written.
     pub async fn admit(self: &Arc<Self>, options: ProducerOptions) -> Result<Admitted, BrokerError> {
         match self.let_in(options)? {
             (Admitted::Now(mut producer), begun) => {
@@ -249,7 +253,7 @@ impl Topic {
         }
     }
 
-    /// With the epoch that begins with it, which is still to be written.
+    /// Registers a producer. Also returns the new epoch, if any, which the caller must persist.
     fn let_in(self: &Arc<Self>, options: ProducerOptions) -> Result<(Admitted, Option<u64>), BrokerError> {
         let ProducerOptions { name, metadata, origin, access, epoch } = options;
         check_client("producer", name.as_deref().unwrap_or_default(), &metadata)?;
@@ -261,7 +265,7 @@ impl Topic {
         state.check_open(self.name())?;
         let producers = &mut state.producers;
         if producers.there.len() + producers.waiting.len() >= MAX_PRODUCERS {
-            let reason = format!("topic {} has {MAX_PRODUCERS} producers already", self.name());
+            let reason = format!("topic {} has reached the limit of {MAX_PRODUCERS} producers", self.name());
             return Err(BrokerError::TooMany(reason));
         }
         let begun = match access {
@@ -301,7 +305,7 @@ impl Topic {
         self.state.lock().producers.remove(badge);
     }
 
-    /// Writes down the epoch that begins with a producer.
+    /// Persists the epoch of a new exclusive producer.
     pub(crate) async fn write_epoch(&self, epoch: u64) -> Result<(), BrokerError> {
         if !self.is_persistent() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A topic's subscriptions: making, joining and ending them.
+//! Subscription management: creating, joining and deleting a topic's subscriptions.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +13,8 @@ use crate::subscription::{
     write_properties,
 };
 
-/// A subscription that has just been made. One that lives as long as its consumers ends with this if none
-/// came: whoever asked for it may have gone while it was made.
+/// Guard for a newly created subscription. Dropping it removes a non-durable subscription that has no
+/// consumer, because the client may have disconnected during the creation.
 struct Made {
     topic: Arc<Topic>,
     subscription: Arc<Subscription>,
@@ -29,7 +29,7 @@ impl Drop for Made {
 }
 
 impl Core {
-    /// Ends a subscription; what was sent to it stays counted. Gives it back, if it was there.
+    /// Stops, removes and returns a subscription. Its dispatch counters are added to the topic's.
     fn take_out(&self, state: &mut State, name: &str) -> Option<Arc<Subscription>> {
         let subscription = state.subscriptions.remove(name)?;
         subscription.stop();
@@ -44,23 +44,23 @@ impl Core {
 }
 
 impl Topic {
-    /// Adds a consumer to a subscription, making the subscription if it is not there. The cursor of a new
-    /// one is durable when this returns. Nothing is delivered before [`Consumer::flow`].
+    /// Adds a consumer to a subscription, and creates the subscription if needed. A new cursor is durable
+    /// when this returns. Nothing is delivered before [`Consumer::flow`].
     ///
     /// # Errors
-    /// [`BrokerError::ConsumerBusy`] when it is taken or of another type;
-    /// [`BrokerError::SubscriptionNotFound`] when it is not there and `create` is false.
+    /// Returns [`BrokerError::ConsumerBusy`] if the subscription has an exclusive consumer or a different
+    /// type, and [`BrokerError::SubscriptionNotFound`] if it does not exist and `create` is false.
     pub async fn subscribe(
         self: &Arc<Self>,
         options: ConsumerOptions,
     ) -> Result<(Consumer, Deliveries), BrokerError> {
-        // Nothing is kept of which a cursor could say how far it was read.
+        // A non-persistent topic stores no entries for a durable cursor to track.
         let options = ConsumerOptions { durable: options.durable && self.is_persistent(), ..options };
         check_subscription_name(&options.subscription)?;
         check_client("consumer", &options.consumer_name, &options.metadata)?;
         check_properties_of("subscription", &options.subscription_properties)?;
         let known = self.state.lock().subscriptions.contains_key(&options.subscription);
-        // Let go of at the end, below the topic's lock.
+        // Declared first, so that it is dropped after the topic's lock has been released.
         let _made = match known {
             true => None,
             false if !options.create => {
@@ -70,13 +70,13 @@ impl Topic {
                 let (name, said) = (&options.subscription, options.subscription_properties.clone());
                 match self.make_subscription(name, options.durable, options.start, said).await {
                     Ok(made) => Some(made),
-                    // Somebody else was quicker: theirs will do.
+                    // A concurrent call has created the subscription, so use that one.
                     Err(BrokerError::AlreadyExists(_)) => None,
                     Err(other) => return Err(other),
                 }
             }
         };
-        // Under the topic's lock, so that it cannot be dropped as unused in between.
+        // Hold the topic's lock, so that the subscription cannot be removed as unused in between.
         let state = self.state.lock();
         state.check_open(self.name())?;
         let Some(subscription) = state.subscriptions.get(&options.subscription) else {
@@ -85,18 +85,18 @@ impl Topic {
         subscription.add_consumer(self, options)
     }
 
-    /// Makes a durable subscription without a consumer.
+    /// Creates a durable subscription without a consumer.
     ///
     /// # Errors
-    /// When it exists, or the topic is not persistent.
+    /// Fails if the subscription exists or the topic is non-persistent.
     pub async fn create_subscription(self: &Arc<Self>, name: &str, start: Start) -> Result<(), BrokerError> {
         self.create_subscription_with(name, start, Properties::default()).await
     }
 
-    /// The same of one of which something is said.
+    /// Like [`create_subscription`](Self::create_subscription), with properties.
     ///
     /// # Errors
-    /// Also when these are too many.
+    /// Also fails if the properties exceed their limits.
     pub async fn create_subscription_with(
         self: &Arc<Self>,
         name: &str,
@@ -107,7 +107,8 @@ impl Topic {
         check_properties_of("subscription", &properties)?;
         if !self.is_persistent() {
             let reason = format!(
-                "{} is not persistent: its subscriptions last as long as their consumers",
+                "cannot create a durable subscription on the non-persistent topic {}; its \
+                     subscriptions last only as long as their consumers",
                 self.name()
             );
             return Err(BrokerError::NotAllowed(reason));
@@ -127,16 +128,16 @@ impl Topic {
         let make = move |core: &Arc<Core>| {
             let _one_at_a_time = topic.changing.lock();
             let mut cursor = core.start_at(start)?;
-            // Said from the start, it need not be written before the first message is judged.
+            // Setting this now saves a cursor write before the first evaluation.
             cursor.filtered = core.engine.bindings.chain(&core.name, &name).map(|_| Filtered::default());
             topic.state.lock().check_new(&name, topic.name())?;
             if durable {
                 let records = &core.engine.records;
-                // A deletion that failed has left what it was to delete.
+                // A failed deletion may have left quarantine rows behind.
                 if !records.row_places(core.id, &name)?.is_empty() {
                     records.delete_cursor(core.id, &name)?;
                 }
-                // First, so that none is there without them.
+                // Write the properties first, so that the cursor never exists without them.
                 write_properties(records, core.id, &name, &properties)?;
                 records.put_cursor(core.id, &name, &cursor)?;
             }
@@ -147,18 +148,19 @@ impl Topic {
             drop(state);
             Ok(Made { topic: Arc::clone(&topic), subscription })
         };
-        self.core.blocking("making a subscription", make).await
+        self.core.blocking("creating a subscription", make).await
     }
 
-    /// Deletes a subscription and its cursor. With `force`, its consumers are closed first.
+    /// Deletes a subscription and its cursor. With `force`, closes its consumers first.
     ///
     /// # Errors
-    /// When there is none, or it has consumers.
+    /// Fails if the subscription does not exist, or has consumers and `force` is false.
     pub async fn delete_subscription(self: &Arc<Self>, name: &str, force: bool) -> Result<(), BrokerError> {
         self.drop_subscription(name, None, force).await
     }
 
-    /// As [`delete_subscription`](Self::delete_subscription); `asking` may be connected in any case.
+    /// Like [`delete_subscription`](Self::delete_subscription), but the consumer `requester` may be connected
+    /// even without `force`.
     pub(crate) async fn drop_subscription(
         self: &Arc<Self>,
         name: &str,
@@ -173,7 +175,7 @@ impl Topic {
                 let mut state = topic.state.lock();
                 let Some(subscription) = state.subscriptions.get(&name) else {
                     if *topic.core.end.borrow() == End::Unloaded {
-                        // It is there, where the topic is loaded next.
+                        // The subscription may still exist once the topic is reloaded.
                         state.check_open(topic.name())?;
                     }
                     return Err(BrokerError::SubscriptionNotFound(name));
@@ -181,29 +183,31 @@ impl Topic {
                 let others = subscription.consumers_beside(asking);
                 if others > 0 && !force {
                     let reason =
-                        format!("subscription {name} is in use by others (connected consumers: {others})");
+                        format!("subscription {name} is in use by other consumers (connected consumers: \
+                             {others})");
                     return Err(BrokerError::InUse(reason));
                 }
-                topic.core.take_out(&mut state, &name).expect("it was just found")
+                topic.core.take_out(&mut state, &name).expect("the subscription was just found")
             };
             subscription.delete_cursor()
         };
         self.core.blocking("deleting a subscription", delete).await
     }
 
-    /// What is said of a subscription.
+    /// Returns a subscription's properties.
     ///
     /// # Errors
-    /// When there is none of this name.
+    /// Fails if the subscription does not exist.
     pub fn subscription_properties(&self, subscription: &str) -> Result<Arc<Properties>, BrokerError> {
         Ok(self.subscription(subscription)?.properties())
     }
 
-    /// Says something else of a subscription; filters read it from the next batch on. Durable when this returns, if the
-    /// subscription is.
+    /// Replaces a subscription's properties. Filters see them from the next batch on. For a durable
+    /// subscription, the change is durable when this returns.
     ///
     /// # Errors
-    /// When there is none of this name, these are too many, or the store cannot write.
+    /// Fails if the subscription does not exist, the properties exceed their limits, or the store cannot be
+    /// written.
     pub async fn set_subscription_properties(
         self: &Arc<Self>,
         subscription: &str,
@@ -219,7 +223,7 @@ impl Topic {
         self.core.blocking("writing the properties of a subscription", set).await
     }
 
-    /// A subscription that lives as long as its [`Consumer`]s ends with the last one.
+    /// Removes a non-durable subscription if its last [`Consumer`] handle has been dropped.
     pub(crate) fn forget_if_unused(&self, subscription: &Arc<Subscription>) {
         let mut state = self.state.lock();
         let known = state.subscriptions.get(&subscription.name);

@@ -1,8 +1,8 @@
-//! Acknowledgements.
+//! Acknowledgement handling.
 //!
-//! An acknowledgement completes only the messages that it was meant for, however late or often it comes and whichever
-//! consumer sends it. A cumulative one also completes earlier messages that were delivered. In doubt it is ignored: that
-//! causes duplicates, never loss.
+//! An acknowledgement completes only the messages that it was meant for, however late or often it arrives and
+//! whichever consumer sends it. A cumulative one also completes earlier messages that were delivered. An
+//! ambiguous acknowledgement is ignored, which can cause duplicates but never loss.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::super::part::is_alias;
 use super::super::{Ack, AckKind};
 use super::{Closed, Indexes, Open, Part, Place, Recipient, Waiting, Window};
 
-/// Acknowledgements of entries that were not read yet (a client kept them over a restart of ours) are
-/// remembered up to this number; what is beyond is delivered again.
+/// Maximum number of retained acknowledgements for unread entries, which clients send after a broker restart.
+/// Entries beyond the limit are redelivered.
 const MAX_EARLY_ACKS: usize = 10_000;
 
 impl Window {
-    /// Acknowledges for a consumer. One that has been closed says nothing any more: what it had is at others,
-    /// or the cursor was moved under it.
+    /// Applies a consumer's acknowledgements. Those of a closed consumer are rejected, because its messages
+    /// have gone to other consumers or the cursor has been moved.
     pub(crate) fn acknowledge(&mut self, seat: u64, kind: AckKind, acks: &[Ack]) -> Result<(), Closed> {
         let unacked = self.seats.get(&seat).ok_or(Closed)?.unacked;
         match kind {
@@ -53,7 +53,7 @@ impl Window {
         }
     }
 
-    /// Remembers the acknowledgement of a part that the previous process sent, and this one has not read yet.
+    /// Records the acknowledgement of a part that the previous process sent and this one has not read yet.
     fn acknowledge_unread(&mut self, id: Position) {
         if is_alias(id) {
             self.version += u64::from(self.resumed.forget_aliased(id));
@@ -67,8 +67,8 @@ impl Window {
         let Some(recipient) = self.recipients.reach(&seat.who.name, id) else { return };
         let named = self.find(id);
         if is_alias(id) {
-            // An alias has no place among the producer's ids. Parts that never waited are sent before it if they were
-            // published before it.
+            // An alias is not ordered among the producer's ids. Earlier parts that never waited were sent
+            // before it.
             if let Some(part) = named {
                 self.finish_before(part, |open| open.deferred.is_none() && open.times_sent > 0);
             }
@@ -91,8 +91,9 @@ impl Window {
         }
     }
 
-    /// Whether a consumer may name an entry that it dropped: for the first messages of a batch, clients without index
-    /// acknowledgements name the entry before that batch.
+    /// Returns whether a cumulative acknowledgement may name an entry that the consumer dropped. To
+    /// acknowledge the first messages of a batch, clients without batch index acknowledgement name the
+    /// preceding entry.
     fn may_stand_for_next(&self, recipient: Recipient, position: Position, open: &Open) -> bool {
         let is_sent_batch = |open: &Open| open.messages > 1 && open.times_sent > 0;
         open.deferred.is_some_and(|deferred| deferred.in_order_at != Some(recipient.number))
@@ -107,15 +108,15 @@ impl Window {
         }
     }
 
-    /// Everything up to here is done, whoever has it; gives back how many messages that were. `unread` is how many lie
-    /// beyond what was read.
+    /// Expires all messages up to and including `up_to`, even if they are dispatched, and returns their
+    /// number. `unread` is the number of those after the frontier.
     pub(crate) fn expire(&mut self, up_to: Position, unread: u64) -> u64 {
         let expired = self.finish_up_to(up_to, unread);
         self.expired += expired;
         expired
     }
 
-    /// As [`expire`](Self::expire), for somebody who wants it so: nothing has expired.
+    /// Like [`expire`](Self::expire), but for an explicit skip, which does not count as expiry.
     pub(crate) fn finish_up_to(&mut self, up_to: Position, unread: u64) -> u64 {
         let open = self.open.range(..=Part::last_of(up_to)).map(|(part, open)| (*part, open.len()));
         let mut finished = 0;
@@ -130,13 +131,13 @@ impl Window {
         finished
     }
 
-    /// Whether the part with the producer's id of an entry that has not been read yet is acknowledged.
+    /// Returns whether the unaliased part of an unread entry has already been acknowledged.
     pub(super) fn is_done_early(&self, position: Position) -> bool {
         (self.early.contains(&position) || Some(position) <= self.early_up_to)
             && !self.released.contains(&position)
     }
 
-    /// Completes the messages of a part that are not among `unacked`, which is ascending.
+    /// Completes the messages of a part that are not in `unacked`, which must be ascending.
     fn leave_only(&mut self, part: Part, unacked: &[u32]) {
         let Some(open) = self.open.get_mut(&part) else { return };
         let is_unacked = |index: &u32| unacked.binary_search(index).is_ok();
@@ -158,12 +159,12 @@ impl Window {
         if is_done {
             self.finish(part);
         } else if matches!(place, Place::Prepared | Place::Out { queued: true, .. }) {
-            // Its bytes hold too much now.
+            // The prepared bytes now include acknowledged messages.
             self.put(part, Place::Ready);
         }
     }
 
-    /// The part is done.
+    /// Completes a part.
     pub(super) fn finish(&mut self, part: Part) {
         self.leave_place(part);
         if let Some(keys) = &mut self.keys {

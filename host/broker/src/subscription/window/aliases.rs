@@ -9,7 +9,7 @@ use super::numbering::Numbering;
 use super::{Deferred, Open, Part, Place, Waiting, Window};
 
 impl Window {
-    /// The open part that a client means by an id.
+    /// Returns the open part with this client-visible id.
     pub(super) fn find(&self, id: Position) -> Option<Part> {
         match is_alias(id) {
             true => self.aliases.get(&id).copied(),
@@ -17,8 +17,8 @@ impl Window {
         }
     }
 
-    /// The stored message that a consumer received under an alias; `None` once the alias is done, or if the index
-    /// has several meanings.
+    /// Returns the stored message that a consumer received under an alias. Returns `None` once the alias is
+    /// complete, or if the index is ambiguous.
     pub(crate) fn resolve(&self, alias: Position, index: u32) -> Option<MessagePlace> {
         let part = self.find(alias)?;
         let Numbering::Only(counted) = &self.open.get(&part)?.numbering else { return None };
@@ -51,7 +51,7 @@ impl Window {
         self.need_written();
     }
 
-    /// Opens a part that the cursor lists, or that is released from quarantine, for evaluation.
+    /// Opens a part for evaluation that is listed in the cursor or released from quarantine.
     pub(super) fn open_for_evaluation(
         &mut self,
         part: Part,

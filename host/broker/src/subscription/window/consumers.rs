@@ -1,4 +1,4 @@
-//! Consumers come and go, take what is prepared, and ask for it again.
+//! Consumer lifecycle: connection, permits, delivery and redelivery.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,12 +8,13 @@ use super::super::Delivery;
 use super::super::seat::Seat;
 use super::{Closed, Open, Part, Place, Window};
 
-/// Some readers never finish masked batches. Beyond this many open parts, or messages in them, a reader's oldest are done.
+/// Some readers never acknowledge masked batches. Above these numbers of open parts and messages, a reader's
+/// oldest parts are completed.
 const MAX_READER_PARTS: usize = 1000;
 const MAX_READER_MESSAGES: u64 = 1_000_000;
 
 impl Window {
-    /// Adds a consumer; gives back its number.
+    /// Adds a consumer and returns its id.
     pub(crate) fn sit(&mut self, seat: Seat) -> u64 {
         if !self.is_shared() {
             self.note_recipient(&seat.who.name);
@@ -32,7 +33,7 @@ impl Window {
         id
     }
 
-    /// Takes a consumer away. What it had goes to the next.
+    /// Removes a consumer. Its unacknowledged parts become ready for redelivery.
     pub(crate) fn stand_up(&mut self, id: u64) {
         let Some(seat) = self.seats.get_mut(&id) else { return };
         let out = std::mem::take(&mut seat.out);
@@ -51,12 +52,12 @@ impl Window {
         }
         self.choose_active();
         if self.seats.is_empty() {
-            // Nobody may come for a long time: only the verdicts are kept, not the bytes.
+            // The next consumer may take a long time to connect, so retain the verdicts but not the bytes.
             self.put_down();
         }
     }
 
-    /// Lets go of the bytes that no consumer has taken: they are read again when one can.
+    /// Drops the bytes of all prepared parts. They are read again when a consumer is available.
     pub(crate) fn put_down(&mut self) {
         for (part, _) in std::mem::take(&mut self.prepared) {
             self.put(part, Place::Ready);
@@ -75,19 +76,20 @@ impl Window {
             seat.permits = seat.permits.saturating_add(i64::from(permits));
             seat.last_flow = Some(SystemTime::now());
             if !std::mem::replace(&mut seat.has_asked, true) {
-                // Go's client drops notices that arrive with the answer to its SUBSCRIBE: tell it again.
+                // The Go client drops active-consumer notifications that arrive with its SUBSCRIBE response,
+                // so send it again.
                 seat.active.send_if_modified(|active| active.is_some());
             }
         }
     }
 
-    /// How much goes out, so long after the last look.
+    /// Samples the dispatch rates. `elapsed` is the time since the previous sample.
     pub(crate) fn look_at_pace(&mut self, after: Duration) {
         self.outgoing.look(after);
         self.seats.values_mut().for_each(|seat| seat.outgoing.look(after));
     }
 
-    /// The next delivery of a consumer, if there is one.
+    /// Dequeues a consumer's next delivery, if there is one.
     pub(crate) fn take(&mut self, id: u64) -> Result<Option<Delivery>, Closed> {
         let seat = self.seats.get_mut(&id).ok_or(Closed)?;
         let Some(delivery) = seat.pop() else { return Ok(None) };
@@ -114,7 +116,7 @@ impl Window {
         Ok(Some(delivery))
     }
 
-    /// Bounds what a reader leaves open; `newest` has just been sent to it.
+    /// Limits the parts that a reader leaves unacknowledged. `newest` has just been sent to it.
     fn finish_oldest_of_reader(&mut self, newest: Part) {
         while self.open.len() > MAX_READER_PARTS || self.open_messages > MAX_READER_MESSAGES {
             let is_sent = |open: &Open| matches!(open.place, Place::Out { queued: false, .. });
@@ -123,7 +125,8 @@ impl Window {
         }
     }
 
-    /// Takes back what is out at a consumer; always everything where one gets it all, so that its order is kept.
+    /// Schedules a consumer's parts for redelivery. Exclusive and Failover subscriptions always redeliver all
+    /// of them, to preserve their order.
     pub(crate) fn redeliver(&mut self, seat: u64, ids: Option<&[Position]>) {
         let parts: Vec<Part> = match (ids, self.seats.get(&seat)) {
             (_, None) => return,
@@ -137,7 +140,7 @@ impl Window {
         }
     }
 
-    /// Takes back all that is out at a consumer; what goes to it from now on is of this epoch.
+    /// Schedules all of a consumer's parts for redelivery, and tags further deliveries with `epoch`.
     pub(crate) fn begin_epoch(&mut self, id: u64, epoch: u64) {
         if let Some(seat) = self.seats.get_mut(&id) {
             seat.epoch = seat.epoch.max(Some(epoch));

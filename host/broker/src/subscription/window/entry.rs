@@ -1,4 +1,4 @@
-//! What is known of one part of an entry, from the read on until it is done.
+//! The state of one part of an entry, from its first read until it is complete.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use super::numbering::Numbering;
 use crate::budget::Held;
 use crate::opened::Opened;
 
-/// Which messages of an entry, by their index in what is stored.
+/// A set of messages of an entry, by their stored batch indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Indexes {
-    /// All of them.
+    /// All messages.
     All,
-    /// These, ascending.
+    /// The listed indexes, ascending.
     These(Arc<[u32]>),
 }
 
@@ -45,17 +45,17 @@ impl Indexes {
         }
     }
 
-    /// The indexes, ascending, in an entry of `all` messages.
+    /// Returns the indexes in ascending order, for an entry of `total` messages.
     pub(crate) fn iter(&self, all: u32) -> impl Iterator<Item = u32> {
         (0..self.count(all)).filter_map(|nth| self.original(nth))
     }
 
-    /// For each of `all` messages, whether it is among these.
+    /// Returns a flag for each of `total` messages that indicates whether it is in the set.
     pub(crate) fn flags(&self, all: usize) -> Vec<bool> {
         (0..).take(all).map(|index| self.contains(index)).collect()
     }
 
-    /// The index in what is stored of the `nth` message of an entry cut to these.
+    /// Maps an index within this set to the stored batch index.
     pub(crate) fn original(&self, nth: u32) -> Option<u32> {
         match self {
             Self::All => Some(nth),
@@ -64,31 +64,32 @@ impl Indexes {
     }
 }
 
-/// An entry that was read, and what is to be made of it.
+/// An entry that has been read, with the action to perform on it.
 pub(crate) struct Task {
     pub part: Part,
     pub entry: StoredEntry,
-    /// It, if it was opened ahead, or need not be.
+    /// The decoded entry, if it was decoded ahead or has a shared view.
     pub opened: Option<Opened>,
-    /// The entry before it, done or not.
+    /// Position of the preceding entry, whether or not that is complete.
     pub previous: Option<Position>,
     pub want: Want,
-    /// Messages that a filter broke on before, ascending: they have been named.
+    /// Messages on which a filter has failed before, ascending. They have already been logged.
     pub broke_before: Vec<u32>,
-    /// Filters have had all of it before: not so what is new, or has only waited for its time.
+    /// Whether filters have evaluated all these messages before. False for new and for merely delayed
+    /// messages.
     pub was_judged: bool,
     pub offered: Offered,
-    /// What is judged with it.
+    /// The following chunks, which are evaluated together with this entry.
     pub rest: Rest,
-    /// How to prepare it if not all of its messages are delivered.
+    /// The forms to prepare if not all messages are delivered.
     pub forms: Forms,
-    /// None of its messages goes past one that waits: consumers share by key.
+    /// Whether no message may overtake a waiting one, as on Key_Shared subscriptions.
     pub keeps_order: bool,
 }
 
 impl Task {
-    /// Messages of an entry are to be judged for people who ask. What breaks a filter is named in the log for those who are
-    /// to get it, not for them.
+    /// Creates a task for a dry run. All messages are marked as having failed before, so that a dry run logs
+    /// no warnings.
     pub(crate) fn for_people(entry: StoredEntry, these: Indexes, rest: Rest) -> Self {
         let broke_before = (0..entry.messages).collect();
         let (want, offered) = (Want::Judge(these), Offered::default());
@@ -108,66 +109,68 @@ impl Task {
     }
 }
 
-/// To whom an entry is offered, as far as filters ask for that, and the how manieth time.
+/// The intended consumer of an entry, if filters read it, and the redelivery count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offered {
-    /// The number of the consumer, and who it is.
+    /// The consumer's id and identity.
     pub to: Option<(u64, Arc<Who>)>,
-    /// How often it was asked for again.
+    /// The number of requested redeliveries.
     pub redelivery_count: u32,
 }
 
-/// What is to be made of an entry.
+/// The action to perform on an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Want {
-    /// These messages are to be judged.
+    /// Evaluate these messages.
     Judge(Indexes),
-    /// These have been, and are to be delivered.
+    /// Deliver these messages, which have already been accepted.
     Deliver(Indexes),
 }
 
-/// What has become of a [`Task`].
+/// The result of an [`EntryTask`].
 #[derive(Clone, Debug)]
 pub(crate) struct Judged {
     pub part: Part,
     pub previous: Option<Position>,
-    /// How many messages are stored.
+    /// The number of messages in the stored entry.
     pub messages: u32,
     pub want: Want,
-    /// What may be delivered.
+    /// The deliverable messages, if any.
     pub parcel: Option<Parcel>,
-    /// What is to be judged again, ascending.
+    /// The messages to evaluate again, ascending.
     pub waits: Vec<(u32, Wait)>,
-    /// Its producer does not want it delivered yet.
+    /// Whether the entry is waiting for its delivery time.
     pub is_early: bool,
-    /// The verdict is about this consumer, and no other.
+    /// Set if the verdict applies only to this consumer.
     pub only_for: Option<u64>,
 }
 
-/// A parcel that no consumer has taken yet, and what it takes of a connection's share.
+/// An outbound entry that is waiting for a consumer, with its budget reservation.
 #[derive(Debug)]
 pub(super) struct Prepared {
     pub parcel: Parcel,
     pub held: Held,
-    /// What was said of it is said of this consumer: for another one it is judged again.
+    /// Set if the verdict applies only to this consumer. For another one, the part is evaluated again.
     pub only_for: Option<u64>,
 }
 
-/// Why, and for how long, a message waits.
+/// The reason why a message waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// Its producer does not want it delivered yet.
+    /// The producer requested delayed delivery.
     Early(Duration),
-    /// A filter said when to ask again: not sooner, and after ever longer pauses if it says so again and again; after so
-    /// many of them it is set aside, too.
+    /// This filter rescheduled the message by at least this delay. Repeated rescheduling increases the
+    /// backoff and eventually quarantines the message.
     Reschedule(Duration, FilterVersion),
-    /// A filter broke: ever longer pauses, and after so many of them it is set aside.
+    /// The evaluation failed. The message is retried with increasing backoff, and eventually quarantined.
     Withhold(Cause),
-    /// It is set aside as soon as there is room, as what it belongs to was for this.
+    /// The message's first chunk was quarantined for this cause. This chunk follows as soon as the quarantine
+    /// has capacity.
     Aside(Cause),
-    /// It was not judged: nobody could be offered it, or some of its message is still to come.
+    /// The message was not evaluated, because no consumer was eligible or chunks are still missing.
     Unasked(Duration),
-    /// It was accepted, and lies behind one of its batch that waits: see [`Task::keeps_order`].
+    /// The message was accepted, but follows a waiting message of its batch. See
+    /// [`EntryTask::preserves_order`].
     Behind,
 }
 
@@ -176,7 +179,7 @@ pub(super) enum Place {
     Ready,
     Busy,
     Prepared,
-    /// At a consumer: still in its queue, or sent.
+    /// Assigned to a consumer: still in its queue, or sent.
     Out {
         seat: u64,
         queued: bool,
@@ -184,7 +187,8 @@ pub(super) enum Place {
     Waiting(Instant),
 }
 
-/// A part that is not done. Its messages are all accepted (`left`) or all to be evaluated again (`waiting`).
+/// An incomplete part. Its messages are either all accepted (`unacked`) or all to be evaluated again
+/// (`waiting`).
 #[derive(Debug)]
 pub(super) struct Open {
     pub previous: Option<Position>,
@@ -192,24 +196,26 @@ pub(super) struct Open {
     pub messages: u32,
     pub redeliveries: u32,
     pub place: Place,
-    /// Accepted and not acknowledged.
+    /// The messages that are accepted and not acknowledged.
     pub left: Indexes,
     pub waiting: Vec<Waiting>,
-    /// How often this process has sent it.
+    /// The number of times that this process has sent the part.
     pub times_sent: u32,
     pub numbering: Numbering,
-    /// A filter may have removed messages from it: it is masked or rewritten even after an unbinding.
+    /// Whether a filter may have removed messages. If so, the part is masked or rewritten even after the
+    /// binding is removed.
     pub is_reduced: bool,
-    /// Set once later entries may have been delivered before it.
+    /// Set once later entries may have been delivered before this part.
     pub deferred: Option<Deferred>,
-    /// The consumers that a filter did not want to have it, since all were asked.
+    /// The consumers for which a filter has rescheduled the part in the current pass over all consumers.
     pub declined: BTreeSet<u64>,
 }
 
-/// What cumulative acknowledgements need to know of a part that later entries may have overtaken.
+/// The state that cumulative acknowledgements need for a part that later entries may have overtaken.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Deferred {
-    /// The [recipient](super::Recipient::number) that received it before any higher id, and so cannot have dropped it.
+    /// The [recipient](super::Recipient::number) that received the part before any higher id, and so cannot
+    /// have dropped it.
     pub in_order_at: Option<u64>,
 }
 
@@ -217,22 +223,23 @@ pub(super) struct Deferred {
 pub(super) struct Waiting {
     pub index: u32,
     pub until: Instant,
-    /// How often it was withheld in a row; 0 for a rescheduled one.
+    /// Consecutive times that the message was withheld, or 0 if it is rescheduled.
     pub broke: u32,
-    /// How often it was tried in vain; what a filter has put off once was not.
+    /// Attempts that count towards quarantine. The first rescheduling does not count.
     pub tries: u32,
-    /// When it was withheld or put off first, in milliseconds since 1970; 0 if no filter has.
+    /// When the message was first withheld or rescheduled, in milliseconds since the Unix epoch, or 0 if it
+    /// never was.
     pub since: u64,
-    /// Counted as a message that was withheld.
+    /// Whether statistics already count the message as withheld.
     pub was_withheld: bool,
-    /// A filter has had it.
+    /// Whether a filter has evaluated the message.
     pub was_judged: bool,
-    /// It waits for the delay that its producer set.
+    /// Whether the message is waiting for its delivery time.
     pub is_delayed: bool,
 }
 
 impl Waiting {
-    /// One that no filter has had.
+    /// Creates the state of a message that has not been evaluated.
     pub(super) fn new(index: u32, until: Instant) -> Self {
         Self {
             index,
@@ -248,7 +255,7 @@ impl Waiting {
 }
 
 impl Open {
-    /// A part that is being read, and has no messages yet.
+    /// Creates a busy part that has no messages yet.
     pub(super) fn new(previous: Option<Position>, messages: u32, numbering: Numbering) -> Self {
         Self {
             previous,
@@ -265,7 +272,7 @@ impl Open {
         }
     }
 
-    /// The indexes of its messages, ascending.
+    /// Returns the indexes of the part's messages, ascending.
     pub(super) fn indexes(&self) -> Vec<u32> {
         let waiting = self.waiting.iter().map(|waiting| waiting.index);
         let mut indexes: Vec<u32> = self.left.iter(self.messages).chain(waiting).collect();
@@ -277,7 +284,7 @@ impl Open {
         self.left.contains(index) || self.waiting.iter().any(|waiting| waiting.index == index)
     }
 
-    /// What is to be evaluated now, ascending.
+    /// Returns the indexes of the messages that are due for evaluation, ascending.
     pub(super) fn due(&self, now: Instant) -> Vec<u32> {
         let due = self.waiting.iter().filter(|waiting| waiting.until <= now);
         let mut due: Vec<u32> = due.map(|waiting| waiting.index).collect();
@@ -285,12 +292,12 @@ impl Open {
         due
     }
 
-    /// When the first of its waiting messages is due.
+    /// Returns the earliest time at which a waiting message is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.waiting.iter().map(|waiting| waiting.until).min()
     }
 
-    /// Whether something that was to be judged is neither accepted nor waiting any more.
+    /// Returns whether a message that `action` evaluates is no longer accepted or waiting.
     pub(super) fn has_lost_some_of(&self, want: &Want) -> bool {
         let Want::Judge(wanted) = want else { return false };
         let indexes = self.indexes();
@@ -301,7 +308,7 @@ impl Open {
         u64::from(self.left.count(self.messages))
     }
 
-    /// The number of its messages.
+    /// Returns the number of messages in the part.
     pub(super) fn len(&self) -> u64 {
         self.left() + self.waiting.len() as u64
     }

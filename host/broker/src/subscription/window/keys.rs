@@ -1,15 +1,15 @@
-//! Which consumer of a key-shared subscription gets which key, and which entries wait for it.
+//! Key_Shared routing: assigns keys to consumers and queues the entries of each key.
 //!
-//! The entries of one key form a *line*. Only the first of a line that no consumer has may go out, and only to the
-//! owner of the key, and not while another consumer, which owned the key before, still has some of them: so each
-//! key is seen in order, by one consumer at a time, also while consumers come and go. An entry that a filter put off
-//! or broke on holds its line up, and no other.
+//! Only the first undispatched entry in a key's queue may be sent, and only to the key's owner. It must also
+//! wait while a previous owner still has unacknowledged entries of that key. Each key is therefore consumed
+//! in order and by one consumer at a time, even while consumers connect and disconnect. A rescheduled or
+//! withheld entry blocks only its own key.
 //!
-//! Owners stand on a ring, each at many places, so that one who comes or goes moves few keys; or they have named
-//! the ranges of hashes that they want. As Pulsar's: its assignment differs in detail, which no client can see.
+//! Keys are assigned by consistent hashing, so that a consumer change moves few keys, or by the hash ranges
+//! that consumers claim. Pulsar's assignment differs in details that clients cannot observe.
 //!
-//! Growth: about 150 bytes for each open entry; one step costs a logarithm of their number. A consumer that comes or
-//! goes costs a look at each key that has open entries.
+//! Cost: about 150 bytes per open entry, and logarithmic time per operation. Adding or removing a consumer
+//! visits every key with open entries.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,49 +19,49 @@ use weir_store::Position;
 
 use super::Part;
 
-/// The hash of a key, in Pulsar's 65,536 slots. The host computes it.
+/// The hash of a key, in Pulsar's range of 65,536 slots. The host computes it.
 pub type KeyHash = u16;
 
-/// The ranges of hashes that a consumer names for itself.
+/// The key hash ranges that a consumer claims.
 pub type KeyRanges = Vec<RangeInclusive<KeyHash>>;
 
-/// How often a consumer stands on the ring. Pulsar: `subscriptionKeySharedConsistentHashingReplicaPoints`.
+/// Points per consumer on the hash ring. Pulsar: `subscriptionKeySharedConsistentHashingReplicaPoints`.
 const PLACES: u32 = 100;
 
-/// See the file's head.
+/// The routing state of a Key_Shared subscription. See the module documentation.
 #[derive(Default)]
 pub(super) struct Keys {
     owners: Owners,
-    /// The keys of entries that were read last.
+    /// The keys of the entries in the latest read.
     read: BTreeMap<Position, KeyHash>,
     /// The keys of open entries.
     known: BTreeMap<Part, KeyHash>,
-    /// Open entries that came back without being read (from quarantine): their keys are learned as they are.
+    /// Open parts whose keys are unknown until they are read, because they were released from quarantine.
     unknown: BTreeSet<Part>,
-    /// Open entries that go where those before them went: a message came in pieces.
+    /// Later chunks, which must go to the consumer that has the earlier chunks.
     staying: BTreeSet<Part>,
     lines: HashMap<KeyHash, Line>,
-    /// By consumer: the entries that may go to it next, one of each of its lines.
+    /// For each consumer, the parts that it may receive next: one per key.
     fronts: BTreeMap<u64, BTreeSet<Part>>,
 }
 
 #[derive(Default)]
 struct Owners {
     ring: BTreeMap<u64, u64>,
-    /// Those who named their ranges, by the start of each: its end, and the consumer.
+    /// The claimed ranges, by start. The value is the end and the consumer.
     named: BTreeMap<KeyHash, (KeyHash, u64)>,
 }
 
 #[derive(Default)]
 struct Line {
-    /// Those that no consumer has.
+    /// The parts that are not dispatched.
     waiting: BTreeSet<Part>,
-    /// Those of them that wait for nothing but a consumer.
+    /// The subset of `waiting` that waits only for a consumer.
     parked: BTreeSet<Part>,
-    /// How many are out, all at one consumer, and at which.
+    /// The number of dispatched parts, and the single consumer that has them.
     out: usize,
     at: u64,
-    /// What `fronts` has of this line.
+    /// This queue's item in `fronts`.
     front: Option<(u64, Part)>,
 }
 
@@ -80,7 +80,7 @@ impl Owners {
         self.named.retain(|_, (_, owner)| *owner != seat);
     }
 
-    /// Nobody has it if nobody named it.
+    /// Returns the owner of a key, or `None` if no consumer's ranges include it.
     fn of(&self, key: KeyHash) -> Option<u64> {
         if let Some((_, (end, owner))) = self.named.range(..=key).next_back() {
             return (key <= *end).then_some(*owner);
@@ -90,7 +90,7 @@ impl Owners {
     }
 }
 
-/// A place on the ring.
+/// Hashes a value to a point on the ring.
 fn scatter(of: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     of.hash(&mut hasher);
@@ -104,30 +104,30 @@ impl Line {
 }
 
 impl Keys {
-    /// A consumer comes, with the ranges that it names.
+    /// Adds a consumer, with the ranges that it claims.
     pub(super) fn sit(&mut self, seat: u64, ranges: Option<&KeyRanges>) {
         self.owners.add(seat, ranges);
         self.settle_all();
     }
 
-    /// A consumer has gone, and has nothing any more.
+    /// Removes a consumer that has no dispatched parts left.
     pub(super) fn stand_up(&mut self, seat: u64) {
         self.owners.remove(seat);
         self.settle_all();
         self.fronts.remove(&seat);
     }
 
-    /// Notes the keys of entries that were read for the first time.
+    /// Records the keys of the entries in the latest read.
     pub(super) fn note(&mut self, keys: BTreeMap<Position, KeyHash>) {
         self.read = keys;
     }
 
-    /// A part of an entry that was read is open now.
+    /// Registers a newly opened part of an entry in the latest read.
     pub(super) fn open(&mut self, part: Part) {
         self.enter(part, self.read.get(&part.position).copied().unwrap_or_default());
     }
 
-    /// A part is open now that has the key of another.
+    /// Registers a newly opened part that has the same key as `other`.
     pub(super) fn open_beside(&mut self, part: Part, other: Part) {
         self.enter(part, self.known.get(&other).copied().unwrap_or_default());
     }
@@ -140,7 +140,7 @@ impl Keys {
         });
     }
 
-    /// An open entry waits for a consumer.
+    /// Marks a part as waiting only for a consumer.
     pub(super) fn park(&mut self, part: Part) {
         if !self.known.contains_key(&part) {
             self.unknown.insert(part);
@@ -151,39 +151,39 @@ impl Keys {
         });
     }
 
-    /// Those that are to be read for their keys, whoever gets them.
+    /// Returns the parts that must be read to learn their keys, whichever consumer owns them.
     pub(super) fn unknown(&self) -> &BTreeSet<Part> {
         &self.unknown
     }
 
-    /// An open entry is read once more.
+    /// Records the key of a part that has been read again, if it was unknown.
     pub(super) fn learn(&mut self, part: Part) {
         if self.unknown.contains(&part) {
             self.open(part);
         }
     }
 
-    /// Its producer does not want it delivered yet: others of its key go past it.
+    /// Takes a delayed part out of its key's queue, so that later entries can overtake it.
     pub(super) fn step_aside(&mut self, part: Part) {
         self.change(part, |line| {
             line.waiting.remove(&part);
         });
     }
 
-    /// It goes to the consumer that has what lies before it, whoever owns the key by then.
+    /// Pins a part to the consumer that has the preceding parts, even if the key's owner changes.
     pub(super) fn stay(&mut self, part: Part) {
         self.staying.insert(part);
         self.change(part, |_| {});
     }
 
-    /// It does not: it is being read, or waits for something else.
+    /// Marks a part as not dispatchable, because it is being read or waits for something else.
     pub(super) fn unpark(&mut self, part: Part) {
         self.change(part, |line| {
             line.parked.remove(&part);
         });
     }
 
-    /// A consumer gets it.
+    /// Records that a part is dispatched to a consumer.
     pub(super) fn send(&mut self, part: Part, seat: u64) {
         self.change(part, |line| {
             line.parked.remove(&part);
@@ -193,7 +193,7 @@ impl Keys {
         });
     }
 
-    /// The consumer has it no more.
+    /// Returns a dispatched part to its key's queue.
     pub(super) fn take_back(&mut self, part: Part) {
         self.change(part, |line| {
             line.waiting.insert(part);
@@ -201,7 +201,7 @@ impl Keys {
         });
     }
 
-    /// It is done, and at no consumer.
+    /// Removes a completed part, which must not be dispatched.
     pub(super) fn finish(&mut self, part: Part) {
         self.change(part, |line| {
             line.parked.remove(&part);
@@ -216,23 +216,23 @@ impl Keys {
         }
     }
 
-    /// Who gets the entries of its key from now on; nobody, if nobody named it.
+    /// Returns the current owner of a part's key, if any.
     pub(super) fn owner_of(&self, part: Part) -> Option<u64> {
         let key = self.read.get(&part.position).or_else(|| self.known.get(&part)).copied();
         self.owners.of(key.unwrap_or_default())
     }
 
-    /// The first entry of the same key that no consumer has.
+    /// Returns the first undispatched part with the same key.
     pub(super) fn first_in_line(&self, part: Part) -> Option<Part> {
         self.lines.get(self.known.get(&part)?)?.waiting.first().copied()
     }
 
-    /// What may go to a consumer next.
+    /// Returns the next part that a consumer may receive.
     pub(super) fn next_for(&self, seat: u64) -> Option<Part> {
         self.fronts.get(&seat)?.first().copied()
     }
 
-    /// What waits for a consumer, in order, and behind each entry what follows it in its line.
+    /// Returns the parts that wait for a consumer, key by key, in the order of each key's first part.
     pub(super) fn waiting_for(&self, seat: u64) -> impl Iterator<Item = Part> + '_ {
         let lines = self.fronts.get(&seat).into_iter().flatten();
         let lines = lines.filter_map(|front| self.lines.get(self.known.get(front)?));
@@ -251,7 +251,7 @@ impl Keys {
         }
     }
 
-    /// Sees to it that `fronts` has of a line what may go out next, and nothing else.
+    /// Updates `fronts` to hold exactly the next dispatchable part of this key.
     fn settle(&mut self, key: KeyHash) {
         let Some(line) = self.lines.get_mut(&key) else { return };
         let first = line.waiting.first().filter(|first| line.parked.contains(first));
@@ -282,7 +282,7 @@ mod tests {
         Part::of(Position { ledger: 1, entry })
     }
 
-    /// Keys of which entries 0, 1, 2, … have these, all of them waiting for a consumer.
+    /// Builds a router in which entry `i` has the key `hashes[i]` and waits for a consumer.
     fn keys(of: &[KeyHash], seats: &[(u64, KeyRanges)]) -> Keys {
         let mut keys = Keys::default();
         seats.iter().for_each(|(seat, ranges)| keys.sit(*seat, Some(ranges)));
@@ -295,17 +295,17 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_seen_in_order_by_its_owner() {
+    fn owner_receives_a_key_in_order() {
         let mut keys = keys(&[7, 7, 9, 7], &[(1, vec![0..=8]), (2, vec![9..=9])]);
         assert_eq!((keys.next_for(1), keys.next_for(2)), (Some(at(0)), Some(at(2))));
         keys.send(at(0), 1);
         assert_eq!(keys.next_for(1), Some(at(1)));
-        // Asked for again: it comes before the others.
+        // A redelivered entry precedes the others.
         keys.take_back(at(0));
         assert_eq!(keys.next_for(1), None);
         keys.park(at(0));
         assert_eq!(keys.next_for(1), Some(at(0)));
-        // One that a filter puts off holds its line up.
+        // A rescheduled entry blocks its key.
         keys.unpark(at(0));
         assert_eq!((keys.next_for(1), keys.next_for(2)), (None, Some(at(2))));
         keys.finish(at(0));
@@ -314,12 +314,12 @@ mod tests {
     }
 
     #[test]
-    fn a_key_moves_when_its_last_owner_has_none_of_it() {
+    fn key_moves_only_after_the_previous_owner_has_finished() {
         let mut keys = keys(&[7, 7], &[(1, vec![0..=9])]);
         keys.send(at(0), 1);
         keys.owners.remove(1);
         keys.sit(2, Some(&vec![0..=9]));
-        assert_eq!(keys.next_for(2), None, "consumer 1 still has the first");
+        assert_eq!(keys.next_for(2), None, "consumer 1 still has the first entry");
         keys.take_back(at(0));
         keys.finish(at(0));
         assert_eq!(keys.next_for(2), Some(at(1)));
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_named_waits() {
+    fn unclaimed_key_waits_for_an_owner() {
         let mut keys = keys(&[7, 20], &[(1, vec![0..=9])]);
         assert_eq!(keys.waiting_for(1).collect::<Vec<_>>(), [at(0)]);
         keys.sit(2, Some(&vec![10..=u16::MAX]));
@@ -338,13 +338,13 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_move_when_a_consumer_comes() {
+    fn adding_a_consumer_moves_few_keys() {
         let mut owners = Owners::default();
         (1..=4).for_each(|seat| owners.add(seat, None));
         let before: Vec<_> = (0..=u16::MAX).map(|key| owners.of(key)).collect();
         for seat in 1..=4 {
             let keys = before.iter().filter(|owner| **owner == Some(seat)).count();
-            assert!((10_000..24_000).contains(&keys), "consumer {seat} has {keys}");
+            assert!((10_000..24_000).contains(&keys), "consumer {seat} owns {keys} keys");
         }
         owners.add(5, None);
         let moved = (0..=u16::MAX).zip(&before).filter(|(key, before)| owners.of(*key) != **before);

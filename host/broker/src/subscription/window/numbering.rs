@@ -1,23 +1,24 @@
-//! Batch index numbering: which messages an index acknowledgement means.
+//! Batch index numbering: determines which messages a batch index acknowledgement refers to.
 //!
-//! Stored and masked batches have the producer's indexes; a rewritten batch counts only the messages in it. An
-//! acknowledgement does not say which delivery it answers, so it is applied only if a single reading is possible.
+//! Stored and masked batches use the producer's indexes, whereas a rewritten batch numbers only the messages
+//! that it contains. An acknowledgement does not identify the delivery that it answers, so it is applied only
+//! if it is unambiguous.
 
 use super::super::Ack;
 use super::Indexes;
 
-/// The indexes under which clients may hold a part.
+/// The numbering under which clients may hold a part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Numbering {
     Unsent,
-    /// Every delivery counted these messages. [`Indexes::All`] is the producer's numbering.
+    /// Every delivery numbered these messages. [`Indexes::All`] is the producer's numbering.
     Only(Indexes),
-    /// Deliveries counted differently, or it is not known how.
+    /// Deliveries used different or unknown numberings.
     Mixed,
 }
 
 impl Numbering {
-    /// Records a delivery that counts these messages.
+    /// Records a delivery that numbers these messages.
     pub(super) fn send(&mut self, counted: Indexes) {
         *self = match self {
             Self::Unsent => Self::Only(counted),
@@ -26,13 +27,14 @@ impl Numbering {
         };
     }
 
-    /// Whether a client may hold it rewritten.
+    /// Returns whether a client may hold the part in rewritten form.
     pub(super) fn may_be_rewritten(&self) -> bool {
         !matches!(self, Self::Unsent | Self::Only(Indexes::All))
     }
 
-    /// The producer's indexes of the messages that an index acknowledgement leaves unacknowledged, ascending. `None` if
-    /// its numbering is not certain. `messages` is the size of the stored batch.
+    /// Returns the producer's indexes of the messages that a batch index acknowledgement leaves
+    /// unacknowledged, ascending. Returns `None` if its numbering is ambiguous. `messages` is the size of the
+    /// stored batch.
     pub(super) fn unacknowledged(&self, ack: &Ack, messages: u32) -> Option<Vec<u32>> {
         let unacked = ack.unacked.as_deref()?;
         let slots = ack.batch_size.max(unacked.iter().max().map(|last| last.saturating_add(1)))?;
@@ -60,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_counts_only_if_it_has_one_meaning() {
+    fn batch_index_ack_applies_only_if_unambiguous() {
         let odd = || Indexes::These([1, 3, 5].into());
         let sent = |deliveries: Vec<Indexes>| {
             let mut numbering = Numbering::Unsent;

@@ -1,13 +1,17 @@
-//! Whom entries are offered to, for filters that ask for that: what they say is then said of one consumer.
+//! Per-consumer verdicts, for filters that read the consumer's name or metadata.
 //!
-//! An entry is offered to whoever would get it: the only one, the owner of its key, or each in its turn. If that one cannot
-//! take it after all and another can, it is judged once more, for that one. On a shared subscription a filter that puts a
-//! message off says *not this one*: the next one is offered it at once, and only when all have been the message waits. It is
-//! never set aside for that, and a consumer that comes is offered it. On other subscriptions nobody else could have it, and its
-//! tries count.
+//! An entry is evaluated for the consumer that would receive it: the only consumer, the owner of its key, or
+//! the next one in round-robin order. If that consumer becomes unavailable and another is available, the
+//! entry is evaluated again for the other.
 //!
-//! Growth: a message that nobody is to have is judged once for each consumer between two of its pauses, and remembers them
-//! meanwhile. A consumer that comes costs a look at all open entries where any is put off.
+//! On a Shared subscription, rescheduling means "not this consumer". The entry is evaluated for the next
+//! consumer immediately, and waits only after all have been tried. It is never quarantined for this, and is
+//! evaluated for each newly connected consumer. On other subscription types there is no alternative consumer,
+//! so the attempts count towards quarantine.
+//!
+//! Cost: a message that is declined for all consumers is evaluated once per consumer between two backoffs,
+//! and records their ids in the meantime. If any message is rescheduled, connecting a consumer visits all
+//! open entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +25,19 @@ use super::pieces::Turn;
 use super::{Judged, Limits, Open, Part, Place, SubscriptionType, Task, Wait, Waiting, Want, Window};
 use crate::budget::Share;
 
-/// So long waits what only those may have who can take nothing now. Longer, the more do: they are read again each time.
+/// Retry delay for an entry whose eligible consumers are all unavailable. It grows by this amount per
+/// `MESSAGES_PER_DELAY_STEP` waiting messages, because each retry reads them again.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_FOR_EACH: usize = 256;
 
-/// So many entries are offered to each consumer at least, however few it can take: a filter may reject most of them.
+/// Minimum number of messages assigned to each consumer regardless of its permits, because a filter may
+/// reject most of them.
 const LEAST: i64 = 32;
 
 impl Window {
-    /// Says of what is to be judged to whom it is offered; the tasks end where nobody can take more. Gives back what is
-    /// offered to nobody now. `charged` is the share of a connection that has taken up already what was read.
+    /// Assigns a target consumer to each task, and truncates `tasks` when no consumer can accept more.
+    /// Returns the results for entries that have no eligible consumer now. `charged` is the connection budget
+    /// to which the read is already charged.
     pub(crate) fn offer(&self, tasks: &mut Vec<Task>, charged: &Share) -> Vec<Judged> {
         let has_room = |seat: &Seat| seat.share.id() == charged.id() || seat.share.has_room();
         let takers = self.takers().filter(|(_, seat)| has_room(seat));
@@ -72,12 +79,14 @@ impl Window {
         to_nobody
     }
 
-    /// Whether there is a consumer that could have it, and was not offered it in vain.
+    /// Returns whether this is a shared subscription with a consumer for which the part has not been
+    /// declined.
     fn is_for_some(&self, open: &Open) -> bool {
         self.is_shared() && self.seats.keys().any(|id| !open.declined.contains(id))
     }
 
-    /// What is prepared for a consumer that cannot take it is judged again, if another one can.
+    /// Schedules parts that were prepared for an unavailable consumer for another evaluation, if a different
+    /// consumer is available.
     pub(super) fn offer_anew(&mut self) {
         if self.prepared.values().all(|prepared| prepared.only_for.is_none()) {
             return;
@@ -96,7 +105,7 @@ impl Window {
         others.into_iter().for_each(|part| self.put(part, Place::Ready));
     }
 
-    /// Another consumer has come: it is offered what the others were not to have.
+    /// Makes declined parts due immediately, so that they are evaluated for a newly connected consumer.
     pub(super) fn offer_to_new(&mut self) {
         if self.rescheduled == 0 {
             return;
@@ -104,9 +113,10 @@ impl Window {
         let (now, mut waiting) = (Instant::now(), Vec::new());
         for (part, open) in &mut self.open {
             if !open.declined.is_empty() && matches!(open.place, Place::Waiting(_)) {
-                // By key, none goes past one that a filter broke on.
+                // On Key_Shared subscriptions, withheld messages are included, because nothing can overtake
+                // them.
                 for one in open.waiting.iter_mut().filter(|one| one.broke == 0 || self.keys.is_some()) {
-                    // A try before its time does not count.
+                    // An early attempt does not count towards quarantine.
                     one.tries = one.tries.saturating_sub(u32::from(one.until > now));
                     one.until = now;
                 }
@@ -117,8 +127,8 @@ impl Window {
     }
 }
 
-/// Notes for whom an entry was judged. Gives back whether what a filter put off is offered to another consumer now, of
-/// `all` that are connected.
+/// Records the consumer for which a part was rescheduled. Returns whether the part should be evaluated for
+/// another of the connected `consumers` immediately.
 pub(super) fn is_for_the_next(
     kind: Option<SubscriptionType>,
     all: &BTreeMap<u64, Seat>,
@@ -135,7 +145,7 @@ pub(super) fn is_for_the_next(
     };
     let is_left = |open: &Open| all.keys().any(|id| !open.declined.contains(id));
     if !is_left(open) {
-        // All were asked, and it has waited since.
+        // All consumers have been tried and the backoff has passed, so start a new pass.
         open.declined.clear();
     }
     open.declined.insert(id);
@@ -143,7 +153,8 @@ pub(super) fn is_for_the_next(
 }
 
 impl Limits {
-    /// What a filter put off for one consumer is not at fault: it waits for another one, however often it is offered.
+    /// Keeps the attempt count below the quarantine threshold. A message that was declined for one consumer
+    /// is not at fault, and may wait for another indefinitely.
     pub(super) fn wait_for_another(&self, waiting: &mut Waiting) {
         if self.quarantine_after > 0 {
             waiting.tries = waiting.tries.min(self.quarantine_after - 1);

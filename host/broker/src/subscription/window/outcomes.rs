@@ -1,4 +1,4 @@
-//! Evaluation outcomes: what a part becomes once its messages have verdicts.
+//! Evaluation outcomes: the state transitions of a part once its messages have verdicts.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,16 +15,16 @@ use super::{
 use crate::budget::{Held, cost};
 use crate::stats::FilterStats;
 
-/// Where filters reject nearly all, a read takes up to so many times as many entries: of a small batch most of the time
-/// would go into handing it on.
+/// Maximum factor by which the read size grows if filters reject nearly everything. With small batches,
+/// hand-offs between threads would take most of the time.
 const MAX_REACH: usize = 4;
 
-/// The longest time that a filter may put a message off.
+/// Maximum delay by which a filter can reschedule a message.
 const MAX_RESCHEDULE: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Window {
-    /// Takes up what has become of parts; those that may be delivered get their share of `held`. `read_to` is the last
-    /// entry that was read, if all were judged.
+    /// Applies the results of a batch. Deliverable parts take their share of `reservation`. `read_to` is the
+    /// last entry read, if all entries were evaluated.
     pub(crate) fn apply(
         &mut self,
         epoch: u64,
@@ -65,10 +65,10 @@ impl Window {
         if is_new {
             self.open_new(&judged);
         }
-        // Acknowledged while it was judged.
+        // The part may have been acknowledged during evaluation.
         let Some(open) = self.open.get(&part).filter(|open| open.place == Place::Busy) else { return };
         match &judged.want {
-            // Acknowledged in part meanwhile.
+            // Some messages were acknowledged in the meantime.
             Want::Deliver(wanted) if *wanted != open.left => return self.put(part, Place::Ready),
             Want::Judge(_) if !is_new && open.has_lost_some_of(&judged.want) => {
                 return self.put(part, Place::Ready);
@@ -113,11 +113,11 @@ impl Window {
         }
     }
 
-    /// Moves the frontier to an entry that was read for the first time, and opens it unless it is done.
+    /// Advances the frontier to a newly read entry, and opens the entry unless it is complete.
     fn open_new(&mut self, judged: &Judged) {
         let (part, position) = (judged.part, judged.part.position);
         self.frontier = Some(position);
-        // Nothing is kept of a rejected one: a filter may reject nearly all.
+        // Rejected entries are not tracked, because a filter may reject nearly all.
         let is_rejected = judged.is_rejected() && self.keys.is_none() && !self.pieces.has(position);
         if is_rejected || self.is_done_early(position) {
             self.version += 1;
@@ -140,7 +140,7 @@ impl Window {
         }
     }
 
-    /// Sorts the messages that were `asked` about into accepted, waiting, quarantined and done.
+    /// Sorts the `evaluated` messages into accepted, waiting, quarantined and complete.
     fn take_verdicts(&mut self, judged: &Judged, asked: &Indexes, now: Instant) {
         let position = judged.part.position;
         let Some(open) = self.open.get_mut(&judged.part) else { return };
@@ -196,7 +196,8 @@ impl Window {
         }
         open.waiting.clone_from(&after);
         if has_quarantined && open.len() > 0 {
-            // After a crash the quarantined messages would be back under the id that the others are sent with.
+            // Persist first. After a crash, the quarantined messages would otherwise reappear under the id
+            // with which the others are sent.
             self.need_written();
         }
         self.count_waiting(&before, false);
@@ -204,7 +205,7 @@ impl Window {
     }
 }
 
-/// Has no message of a batch judged before those that lie in front of it.
+/// Adjusts the due times so that no message of a batch is evaluated before an earlier one.
 fn line_up(waiting: &mut [Waiting]) {
     waiting.sort_unstable_by_key(|one| one.index);
     for at in 1..waiting.len() {
@@ -227,7 +228,8 @@ impl Limits {
             }
             Wait::Reschedule(delay, _) => {
                 let tries = tries + u32::from(before.is_some());
-                // What is judged again at once would come before all that is new, for ever.
+                // Always apply a backoff. A message that is due immediately would take precedence over new
+                // entries forever.
                 let until = now + self.pause(tries).max(*delay.min(&MAX_RESCHEDULE));
                 Waiting { until, tries, ..judged }
             }
@@ -243,7 +245,7 @@ impl Limits {
         }
     }
 
-    /// How long a message waits that has waited so many times.
+    /// Returns the backoff for a message that has already waited `times` times.
     fn pause(&self, times: u32) -> Duration {
         let doubled = 1_u32.checked_shl(times.min(20)).unwrap_or(u32::MAX);
         self.withhold_first_pause.saturating_mul(doubled).min(self.withhold_longest_pause)

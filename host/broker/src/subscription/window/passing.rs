@@ -1,17 +1,18 @@
-//! What is otherwise for a non-persistent topic: what is sent is done, and what nobody wants passes by.
+//! Dispatch for non-persistent topics: sent entries are complete, and entries without a consumer are dropped.
 
 use weir_store::Position;
 
 use super::{Place, Window};
 
 impl Window {
-    /// Whether a consumer may be sent more, however slow its connection is, or has not said yet how much.
+    /// Returns whether any consumer has permits, however slow its connection is, or has not sent its first
+    /// flow command yet.
     pub(crate) fn is_wanted(&self) -> bool {
         self.seats.values().any(|seat| seat.permits > 0 || !seat.has_asked)
     }
 
-    /// Gives up what has come, but for what is out or is to be judged again later. Gives back how many messages of
-    /// what was read that are, and up to where that was.
+    /// Drops all entries up to `last`, except those that are dispatched or waiting for another evaluation.
+    /// Returns the number of dropped messages that had been read, and the previous frontier.
     pub(crate) fn pass_by(&mut self, last: Option<Position>) -> (u64, Option<Position>) {
         let read_to = self.frontier;
         let (mut messages, mut passed) = (0, Vec::new());

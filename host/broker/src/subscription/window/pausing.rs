@@ -1,4 +1,4 @@
-//! Why nothing is delivered, and until when.
+//! Delivery pauses: their reason and retry time.
 
 use std::time::SystemTime;
 
@@ -8,27 +8,27 @@ use super::super::seat::millis;
 use super::{Place, Window};
 use crate::stats::PausedStats;
 
-/// Delivery waits at the cursor.
+/// A pause of delivery at the cursor.
 pub(super) struct Pause {
     pub stats: PausedStats,
-    /// When it is tried again.
+    /// The time of the next attempt.
     pub until: Instant,
-    /// The chain is to blame.
+    /// Whether the filter chain caused the pause.
     pub by_chain: bool,
 }
 
 impl Window {
-    /// Delivery waits at the cursor until then: its chain cannot be called.
+    /// Pauses delivery until `until` because the chain cannot be called.
     pub(crate) fn pause(&mut self, reason: String, until: Instant) {
         self.wait(reason, None, until, true);
     }
 
-    /// As [`pause`](Self::pause), since then already.
+    /// Like [`pause`](Self::pause), with an explicit start time.
     pub(crate) fn pause_since(&mut self, reason: String, since: SystemTime, until: Instant) {
         self.wait(reason, Some(since), until, true);
     }
 
-    /// Delivery waits at the cursor until then: something of weir's own failed.
+    /// Pauses delivery until `until` because of a failure within weir.
     pub(crate) fn fail(&mut self, reason: String, until: Instant) {
         self.wait(reason, None, until, false);
     }
@@ -41,8 +41,8 @@ impl Window {
         self.paused = Some(Pause { stats: PausedStats { reason, since }, until, by_chain });
     }
 
-    /// How the chain stands, found out without delivering anything. Gives back whether that is news: then it is
-    /// worth a try at once.
+    /// Updates the pause from the chain's status, without a delivery attempt. Returns whether the status has
+    /// changed, in which case the dispatcher should retry immediately.
     pub(crate) fn chain_stands(&mut self, reason: Option<String>, now: Instant) -> bool {
         match (reason, &self.paused) {
             (Some(reason), Some(Pause { stats, .. })) if stats.reason == reason => false,
@@ -58,23 +58,23 @@ impl Window {
         }
     }
 
-    /// A filter broke on everything: whether it works again is to be found out with what it has not broken on
-    /// before. Until it has worked.
+    /// Prefers new entries to replays until the pause ends. After a filter has failed on everything, this
+    /// tests it with messages that it has not failed on.
     pub(crate) fn try_new_first(&mut self) {
         self.new_first = true;
     }
 
-    /// Whether that is being found out.
+    /// Returns whether new entries are preferred to replays.
     pub(crate) fn tries_new_first(&self) -> bool {
         self.new_first
     }
 
-    /// Whether something waits that a filter put off, or broke on; or that its producer wants delivered later.
+    /// Returns whether any message is rescheduled, withheld or delayed.
     pub(crate) fn has_put_off(&self) -> bool {
         self.withheld + self.rescheduled > 0
     }
 
-    /// What filters put off, or broke on, is looked at now: others judge it, or none.
+    /// Makes rescheduled and withheld messages due now, because the chain has changed or been removed.
     pub(crate) fn look_again(&mut self, now: Instant) {
         let mut due = Vec::new();
         for (part, open) in &mut self.open {
@@ -87,7 +87,7 @@ impl Window {
         due.into_iter().for_each(|part| self.put(part, Place::Ready));
     }
 
-    /// Delivery goes on.
+    /// Resumes delivery.
     pub(crate) fn unpause(&mut self) {
         self.paused = None;
         self.new_first = false;

@@ -1,10 +1,11 @@
-//! Messages that came in several entries, since they are larger than one may be. They are put together by a consumer: so
-//! one consumer gets all pieces of one, in order, and what a filter says of the first one is said of all.
+//! Dispatch of chunked messages. The consumer reassembles them, so one consumer receives all chunks of a
+//! message, in order. The verdict on the first chunk applies to all of them.
 //!
-//! A piece waits for the consumer that has the ones before it; others go past it meanwhile. Of a message whose first piece
-//! was not read here (the subscription began behind it, say) each piece is judged by itself.
+//! A chunk waits for the consumer that has the earlier chunks, and other entries overtake it in the meantime.
+//! If the first chunk was not read here, for example because the subscription started after it, each chunk is
+//! evaluated separately.
 //!
-//! Growth: some 100 bytes for each open entry that is a piece; nothing for others.
+//! Memory: about 100 bytes per open chunk, and nothing for other entries.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -17,63 +18,63 @@ use super::super::seat::Seat;
 use super::{Judged, Open, Part, Place, Task, Wait, Want, Window};
 use crate::decoder::{MessageHash, Piece};
 
-/// Of so many messages whose last piece has not come yet it is known what was said; of one more, the oldest is forgotten.
-/// A producer that ends in the middle never sends the last one.
+/// Maximum number of verdicts retained for messages whose last chunk has not arrived. The oldest is evicted
+/// first. A producer that stops mid-message never sends the last chunk.
 const MAX_SAID: usize = 1000;
 
-/// See the file's head.
+/// Tracks the chunked messages of a subscription. See the module documentation.
 #[derive(Default)]
 pub(super) struct Pieces {
-    /// Those of entries that were read and have not been taken up.
+    /// Chunks that have been read but not opened yet.
     read: BTreeMap<Position, Piece>,
-    /// Those of open entries.
+    /// Chunks that are open.
     open: BTreeMap<Position, Piece>,
     messages: HashMap<MessageHash, Known>,
-    /// What was said of messages of which more is to come, the oldest first.
+    /// Verdicts for messages with chunks still to come, oldest first.
     said: VecDeque<(MessageHash, Said)>,
 }
 
-/// The open entries of one message.
+/// The open chunks of one message.
 #[derive(Default)]
 struct Known {
     first: Option<Position>,
     all: BTreeSet<Position>,
 }
 
-/// What has become of a first piece, and becomes of those behind it.
+/// The verdict on a first chunk, which the later chunks follow.
 #[derive(Clone, Debug)]
 pub(super) enum Said {
     Accepted,
     Rejected,
     SetAside(Cause),
-    /// It is judged again then.
+    /// The first chunk will be evaluated again at this time.
     Later(Instant),
 }
 
-/// Who may get an entry.
+/// The consumers that may receive an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
     Anybody,
-    /// This consumer, which has begun to get the message.
+    /// Only this consumer, which has other chunks of the message.
     Of(u64),
-    /// Nobody, as long as no consumer has what comes before it.
+    /// No consumer, until the earlier chunks have been dispatched.
     Later,
 }
 
 impl Pieces {
-    /// The entry is open from now on, if it was not.
+    /// Marks a chunk as open. Does nothing for other entries.
     pub(super) fn open(&mut self, position: Position) {
         let Some(piece) = self.read.remove(&position) else { return };
         let known = self.messages.entry(piece.message).or_default();
         if known.all.insert(position) && piece.is_first {
             known.first = Some(position);
-            // A producer that began anew may have sent another one under this name.
+            // A restarted producer may have reused the identifier for a different message.
             self.said.retain(|(message, _)| *message != piece.message);
         }
         self.open.insert(position, piece);
     }
 
-    /// The entry is done.
+    /// Removes a completed chunk.
     pub(super) fn finish(&mut self, position: Position) {
         let Some(piece) = self.open.remove(&position) else { return };
         if let Some(known) = self.messages.get_mut(&piece.message) {
@@ -84,22 +85,22 @@ impl Pieces {
         }
     }
 
-    /// What is known of an entry that was read, or is open.
+    /// Returns the chunk information of an entry that has been read or is open.
     fn known(&self, position: Position) -> Option<&Piece> {
         self.read.get(&position).or_else(|| self.open.get(&position))
     }
 
-    /// Whether an entry that was read, or is open, is a piece of a message.
+    /// Returns whether an entry that has been read or is open is a chunk.
     pub(super) fn has(&self, position: Position) -> bool {
         self.known(position).is_some()
     }
 
-    /// This is what was said of it. If it is a first piece, the others follow.
+    /// Records the verdict on a chunk. Later chunks follow the verdict on a first chunk.
     pub(super) fn decide(&mut self, position: Position, said: Said) {
         let Some(piece) = self.open.get(&position) else { return };
         let first = self.messages.get(&piece.message).and_then(|known| known.first);
         if piece.is_first && first.is_some_and(|first| first > position) {
-            // Its producer has begun the message anew.
+            // The producer has restarted the message.
             return;
         }
         let is_alone = self.others(position).next().is_none();
@@ -114,12 +115,12 @@ impl Pieces {
         }
     }
 
-    /// Whether it comes behind others of its message.
+    /// Returns whether an open entry is a chunk other than the first.
     pub(super) fn is_later(&self, position: Position) -> bool {
         self.open.get(&position).is_some_and(|piece| !piece.is_first)
     }
 
-    /// The other open pieces of the same message.
+    /// Returns the other open chunks of the same message.
     fn others(&self, position: Position) -> impl Iterator<Item = Position> {
         let known = self.open.get(&position).and_then(|piece| self.messages.get(&piece.message));
         known.into_iter().flat_map(|known| &known.all).copied().filter(move |other| *other != position)
@@ -127,10 +128,10 @@ impl Pieces {
 }
 
 impl Window {
-    /// Takes what the heads of entries say that were read.
+    /// Records the chunk information of the entries in the latest read.
     pub(crate) fn note_pieces(&mut self, read: BTreeMap<Position, Piece>) {
         self.pieces.read = read;
-        // Of entries that are read once more, it may not have been known.
+        // A replayed entry may not have been known to be a chunk.
         let is_open = |position: &&Position| self.open.contains_key(&Part::of(**position));
         let open: Vec<Position> = self.pieces.read.keys().filter(is_open).copied().collect();
         for position in open {
@@ -142,8 +143,9 @@ impl Window {
         }
     }
 
-    /// Takes the later pieces out of what is to be judged: what has become of the first one becomes of them. Where that is
-    /// to be judged now, the tasks end before them. `is_whole`: a first one is judged with all of its message.
+    /// Removes later chunks from `tasks` and returns their results, which follow the verdict on the first
+    /// chunk. If the first chunk is among `tasks`, truncates them before its next chunk. `is_assembled` means
+    /// that a first chunk is evaluated with the whole message.
     pub(crate) fn follow(&self, tasks: &mut Vec<Task>, now: Instant, is_whole: bool) -> Vec<Judged> {
         let mut followed = Vec::new();
         let mut judged_now = BTreeSet::new();
@@ -166,7 +168,7 @@ impl Window {
             }
             let first = self.pieces.messages.get(&piece.message).and_then(|known| known.first);
             if is_whole && first.is_some_and(|first| first > position) {
-                // It belongs to one that its producer began anew.
+                // This chunk belongs to a message that the producer has restarted.
                 followed.push(judging::reject(task));
                 continue;
             }
@@ -185,7 +187,7 @@ impl Window {
         followed
     }
 
-    /// What was said of the first piece of a message; `None` if that is not known here.
+    /// Returns the verdict on a message's first chunk, if it is known.
     fn said_of(&self, message: MessageHash) -> Option<Said> {
         if let Some((_, said)) = self.pieces.said.iter().find(|(other, _)| *other == message) {
             return Some(said.clone());
@@ -197,19 +199,20 @@ impl Window {
         open.next_due().map(Said::Later)
     }
 
-    /// The other open pieces of the same message. A piece holds one message, so it has no aliased parts.
+    /// Returns the other open chunks of the same message. A chunk holds one message, so it has no aliased
+    /// parts.
     fn other_pieces(&self, part: Part) -> impl Iterator<Item = Part> {
         self.pieces.others(part.position).map(Part::of)
     }
 
-    /// The first piece of a message goes to nobody now: nor do those that were to follow it.
+    /// Withdraws the prepared later chunks of a message whose chunk `part` is not deliverable now.
     pub(super) fn recall_later(&mut self, part: Part) {
         let is_prepared = |other: &Part| *other > part && self.prepared.contains_key(other);
         let later: Vec<Part> = self.other_pieces(part).filter(is_prepared).collect();
         later.into_iter().for_each(|other| self.put(other, Place::Ready));
     }
 
-    /// A piece has been judged again, maybe before its time: if it waits no more, nor do those behind it.
+    /// Makes the later chunks due if `part` has been evaluated again, possibly early, and no longer waits.
     pub(super) fn wake_later(&mut self, part: Part, now: Instant) {
         if self.open.get(&part).is_none_or(|open| !open.waiting.is_empty()) {
             return;
@@ -223,7 +226,7 @@ impl Window {
         }
     }
 
-    /// Who may get a part that was read.
+    /// Returns which consumers may receive a part.
     pub(super) fn turn(&self, part: Part) -> Turn {
         let mut turn = Turn::Anybody;
         for other in self.other_pieces(part) {
@@ -236,7 +239,7 @@ impl Window {
         turn
     }
 
-    /// Whether it waits for a certain consumer, which can take nothing now.
+    /// Returns whether a part is waiting for earlier chunks, or for a specific consumer that is unavailable.
     pub(super) fn is_held(&self, part: Part) -> bool {
         match self.turn(part) {
             Turn::Anybody => false,
@@ -248,7 +251,7 @@ impl Window {
         }
     }
 
-    /// The first part that is to be read once more and may go out then.
+    /// Returns the first ready part that could be dispatched once it is read.
     pub(super) fn first_ready(&self) -> Option<Part> {
         self.ready.iter().copied().find(|part| !self.is_held(*part))
     }

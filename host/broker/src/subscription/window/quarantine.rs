@@ -1,4 +1,5 @@
-//! What is set aside, let back in, or holds everything else up because it cannot be.
+//! Quarantine in the dispatch state: releasing and dropping messages, and blocking reads when too many
+//! messages wait.
 
 use std::time::SystemTime;
 
@@ -10,37 +11,39 @@ use super::numbering::Numbering;
 use super::{Part, Waiting, Window};
 use crate::stats::PausedStats;
 
-/// With so many messages waiting to be judged again, nothing new is read.
+/// Number of rescheduled messages at which no new entries are read.
 const MAX_RESCHEDULED: usize = 100_000;
 
 impl super::Limits {
-    /// Whether it has been tried often enough.
+    /// Returns whether a message has had enough attempts to be quarantined.
     pub(super) fn is_due(&self, waiting: &Waiting) -> bool {
         self.quarantine_after > 0 && waiting.tries >= self.quarantine_after
     }
 }
 
 impl Window {
-    /// What the next write of the cursor has to bring along.
+    /// Returns the row changes that the next cursor write must include.
     pub(crate) fn unwritten_rows(&self) -> RowChanges {
         self.aside.unwritten()
     }
 
-    /// The cursor is written as of this version, with all that it had to bring along.
+    /// Records that the cursor and its row changes have been persisted at `version`.
     pub(crate) fn written(&mut self, version: u64) {
         self.aside.written(version);
     }
 
-    /// What is set aside.
+    /// Returns the quarantine state.
     pub(crate) fn aside(&self) -> &Aside {
         &self.aside
     }
 
-    /// Releases quarantined messages, given in ascending order with the size of their entries, for another evaluation.
+    /// Releases quarantined messages for another evaluation. They are given in ascending order, each with its
+    /// entry's message count.
     ///
-    /// Messages of a batch get an alias, because clients may still acknowledge the batch's id for its other messages.
+    /// Messages of a batch get an alias, because clients may still acknowledge the batch's id for its other
+    /// messages.
     pub(crate) fn release(&mut self, messages: &[(MessagePlace, u32)]) {
-        // No client has them, whatever it acknowledges to those after us.
+        // No client has these messages, so an acknowledgement after a restart must not cover them.
         self.note_filters();
         self.note_kept_back();
         self.need_written();
@@ -63,12 +66,12 @@ impl Window {
         }
         if !unread.is_empty() {
             self.resumed.reopen(unread);
-            // What is being read at this moment may have passed over them.
+            // A read in progress may have skipped them.
             self.epoch += 1;
         }
     }
 
-    /// Messages that are set aside are done for good.
+    /// Permanently drops quarantined messages.
     pub(crate) fn drop_rows(&mut self, messages: &[(MessagePlace, u32)]) {
         self.version += 1;
         for (place, _) in messages {
@@ -76,7 +79,8 @@ impl Window {
         }
     }
 
-    /// Notes whether withheld messages keep what is new from being read; gives back whether they do.
+    /// Returns whether waiting messages prevent new reads, and reports that as a pause if there are unread
+    /// entries.
     pub(super) fn hold(&mut self, is_behind: bool) -> bool {
         let reason = self.reason_to_hold();
         let holds = reason.is_some();
@@ -91,21 +95,23 @@ impl Window {
         let (withheld, quarantined) = (self.limits.max_withheld, self.limits.max_quarantined);
         if self.withheld >= withheld {
             return Some(format!(
-                "at least {withheld} messages are withheld, as many as may be (broker.max-withheld): filters break on them"
+                "the limit of {withheld} withheld messages is reached (broker.max-withheld): filters \
+                     are failing on them"
             ));
         }
         if self.rescheduled >= MAX_RESCHEDULED {
             return Some(format!(
-                "{MAX_RESCHEDULED} messages are put off by filters or producers, or wait behind such a one: as many as may be"
+                "the limit of {MAX_RESCHEDULED} waiting messages is reached: they are rescheduled by \
+                     filters, delayed by producers, or blocked by such messages"
             ));
         }
         match self.overdue {
             0 => None,
             _ if self.aside.rows() >= quarantined => Some(format!(
-                "the quarantine is full with {quarantined} messages (broker.max-quarantined), and more are to be \
-                 set aside: release some, or drop them"
+                "the quarantine is full with {quarantined} messages (broker.max-quarantined), and \
+                     more are due for quarantine; release or drop some"
             )),
-            _ => Some("messages are to be set aside, and cannot be written".to_owned()),
+            _ => Some("messages are due for quarantine, but the quarantine cannot be written".to_owned()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What to read next, and what is to be made of it.
+//! Read planning: chooses the next read, and turns the entries read into tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,23 +15,23 @@ use super::{
     Snapshot, Task, Want, Window, Work,
 };
 
-/// With so many entries open, nothing new is read until one is done. Pulsar:
-/// `maxUnackedMessagesPerSubscription`, 200,000.
+/// Number of open entries at which no new entries are read. Pulsar: `maxUnackedMessagesPerSubscription`,
+/// 200,000.
 const MAX_OPEN_ENTRIES: usize = 100_000;
 
-/// With so many messages in the open entries, nothing new is read: an acknowledgement of indexes makes us
-/// keep the index of each message of the entry that it leaves.
+/// Number of messages in open entries at which no new entries are read. A batch index acknowledgement makes
+/// the broker store the index of each remaining message of the entry.
 const MAX_OPEN_MESSAGES: u64 = 4_000_000;
 
-/// With so many entries of a key-shared subscription waiting for the consumers of their keys, nothing new is read for
-/// the others. Pulsar: `keySharedLookAheadMsgInReplayThresholdPerSubscription`.
+/// Number of Key_Shared entries waiting for their keys' owners at which nothing new is read for other
+/// consumers. Pulsar: `keySharedLookAheadMsgInReplayThresholdPerSubscription`.
 const MAX_AHEAD: usize = 20_000;
 
-/// Who could take more if its connection had room is looked at again after this time.
+/// Poll interval for a consumer that is limited only by its connection budget.
 const ROOM_POLL: Duration = Duration::from_millis(50);
 
 impl Window {
-    /// What to do next. Hands out what is prepared first.
+    /// Dispatches the prepared parts, and then returns the next action.
     pub(crate) fn next_work(&mut self, now: Instant, last: Option<Position>) -> Work {
         while let Some(&(until, part)) = self.timers.first()
             && until <= now
@@ -43,7 +43,7 @@ impl Window {
         let holds = self.hold(is_behind);
         let prepared = self.prepared.first_key_value();
         if !self.someone_can_take() {
-            // Kept for whoever can, unless somebody else needs the room.
+            // Retain the prepared parts for the next available consumer, unless their memory is needed.
             if prepared.is_some_and(|(_, prepared)| prepared.held.share().is_crowded()) {
                 self.put_down();
             }
@@ -51,9 +51,9 @@ impl Window {
         }
         let ready = self.first_ready();
         let is_stuck = |(part, prepared): (&Part, &Prepared)| match self.keys {
-            // Those that can take it are of other connections, which have no room now.
+            // The available consumers are on other connections, whose budgets are exhausted.
             None if !self.is_held(*part) => ready.is_none_or(|ready| ready > *part),
-            // It waits for a certain consumer, and may do so as long as nobody needs the room.
+            // The part waits for a specific consumer, and can stay in memory unless the memory is needed.
             _ => prepared.held.share().is_crowded(),
         };
         let free = self.prepared.iter().find(|(part, _)| !self.is_held(**part));
@@ -84,9 +84,9 @@ impl Window {
         Work::Idle { until: until.into_iter().chain(poll).min() }
     }
 
-    /// The first entries to read once more, as one run that a single read covers.
+    /// Returns the start and length of the first range to replay in a single read.
     fn replay_run(&self) -> Option<(Position, usize)> {
-        /// Reading so many entries in vain costs less than another read.
+        /// Reading this many unneeded entries is cheaper than a second read.
         const MAX_GAP: u64 = 16;
         let mut ready = self.to_read().iter().filter(|part| !self.is_held(**part)).map(|part| part.position);
         let first = ready.next()?;
@@ -102,8 +102,8 @@ impl Window {
         Some((first, usize::try_from(end.entry - first.entry + 1).unwrap_or(1)))
     }
 
-    /// How many entries a read may cover: where room is scarce no more than can be taken, as the others would be
-    /// put down again.
+    /// Returns the maximum number of entries per replay. Under memory pressure it is limited to what
+    /// consumers can accept, because the rest would be dropped again.
     fn most_replayed(&self) -> u64 {
         let most = self.limits.max_read_entries as u64;
         let (mut of_all, mut of_others, mut scarce) = (0_u64, 0_u64, false);
@@ -122,7 +122,7 @@ impl Window {
         }
     }
 
-    /// What is to be made of new entries. Their aliased parts are opened when these tasks are done.
+    /// Creates tasks for new entries. Their aliased parts are opened when the results are applied.
     pub(crate) fn plan_new(&mut self, entries: Vec<StoredEntry>, has_chain: bool) -> Vec<Task> {
         let mut tasks = Vec::with_capacity(entries.len());
         let (mut previous, needed) = (self.frontier, self.forms_needed());
@@ -153,7 +153,8 @@ impl Window {
         tasks
     }
 
-    /// What is to be made of entries read once more, from `from` on. With `each_time` what was accepted is judged again.
+    /// Creates tasks for entries replayed from `from`. With `reevaluates`, accepted messages are evaluated
+    /// again.
     pub(crate) fn plan_replay(
         &mut self,
         entries: &[StoredEntry],
@@ -166,7 +167,7 @@ impl Window {
         };
         if entries.first().is_none_or(|first| first.position != from) {
             for part in parts_of(&self.ready, from) {
-                tracing::warn!(?from, "an entry that was not acknowledged is gone from the store");
+                tracing::warn!(?from, "an unacknowledged entry is missing from the store");
                 self.finish(part);
             }
         }
@@ -178,7 +179,7 @@ impl Window {
                     (None, false) => Want::Deliver(open.left.clone()),
                     (None, true) => Want::Judge(Indexes::These(open.indexes().into())),
                     (Some(until), _) if until <= now => Want::Judge(Indexes::These(open.due(now).into())),
-                    // What was due has been acknowledged after all.
+                    // The messages that were due have been acknowledged in the meantime.
                     (Some(until), _) => {
                         self.put(part, Place::Waiting(until));
                         continue;
@@ -209,7 +210,7 @@ impl Window {
         tasks
     }
 
-    /// Parts that were to be judged and were not: they will be read again.
+    /// Makes busy parts that were not evaluated ready to be read again.
     pub(crate) fn give_back(&mut self, parts: impl IntoIterator<Item = Part>) {
         for part in parts {
             if self.open.get(&part).is_some_and(|open| open.place == Place::Busy) {
@@ -226,27 +227,29 @@ impl Window {
         }
     }
 
-    /// Whether waiting would tell no more of what lies up to `last`: all is judged; or nobody takes more, and has something.
+    /// Returns whether waiting would reveal nothing more about the entries up to `last`: either all are
+    /// evaluated, or some are open and no consumer is available.
     pub(crate) fn has_settled(&self, last: Option<Position>) -> bool {
         let is_judged = self.frontier >= last && self.withheld + self.rescheduled == 0;
         is_judged || (!self.someone_can_take() && !self.open.is_empty())
     }
 
-    /// Whether all up to `last` is read, and some of it is not judged again before that time. Looks at every open entry
-    /// if something waits.
+    /// Returns whether all entries up to `last` have been read and some message is not due before `until`.
+    /// Visits every open entry if any message waits.
     pub(crate) fn is_put_off(&self, last: Option<Position>, until: Instant) -> bool {
         let is_put_off = |open: &Open| open.waiting.iter().any(|waiting| waiting.until > until);
         self.frontier >= last && self.withheld + self.rescheduled > 0 && self.open.values().any(is_put_off)
     }
 
-    /// The last one that is let through, of what lies up to where the subscription began, was looked for.
+    /// Caches the result of searching for the last deliverable entry up to `end`, the subscription's start
+    /// position.
     pub(crate) fn learn_last(&mut self, end: Position, last: Option<(Position, Extent)>) {
         if self.accepted == Some((end, Extent::default())) {
             self.accepted = last;
         }
     }
 
-    /// The last entry that was read of which something is delivered, or may be yet, and where that ends.
+    /// Returns the last entry read that has a deliverable or waiting message, and its extent.
     pub(crate) fn last_not_rejected(&self) -> Option<(Position, Extent)> {
         let is_later = |position| self.accepted.is_none_or(|(accepted, _)| position > accepted);
         let mut later = self.open.iter().rev().take_while(|(part, _)| is_later(part.position));
@@ -254,7 +257,7 @@ impl Window {
         waiting.map(|(part, open)| (part.position, Extent::of(open.indexes().into_iter()))).or(self.accepted)
     }
 
-    /// Reads on behind this entry, which lies beyond what was read. What is being read of it is dropped.
+    /// Advances the frontier to the unread position `up_to`, and invalidates reads in progress.
     pub(super) fn pass_over(&mut self, up_to: Position) {
         self.epoch += 1;
         self.version += 1;
@@ -266,13 +269,13 @@ impl Window {
         self.open.contains_key(&part)
     }
 
-    /// What is written may be another cursor: this one is to be written once more.
+    /// Forces another cursor write, because the store may hold a different state.
     pub(crate) fn rewrite(&mut self) {
         self.version += 1;
     }
 
-    /// Moves the cursor and forgets everything else; consumers are closed. What is set aside stays so, but for
-    /// what lies behind the new place and comes again by itself; `rows` are where the disk has rows.
+    /// Moves the cursor, closes all consumers and discards the open parts. Quarantined messages before the
+    /// target stay quarantined; later ones are delivered again. `rows` lists the persisted quarantine rows.
     pub(crate) fn seek(&mut self, target: &Target, rows: BTreeSet<MessagePlace>) {
         let mark_delete = target.mark_delete;
         self.clear_seats();
@@ -283,7 +286,7 @@ impl Window {
         self.began = (mark_delete, Began::Set);
         self.accepted = mark_delete.map(|position| (position, Extent::default()));
         self.forget_open();
-        // What comes again is acknowledged when it has come.
+        // After a seek, acknowledgements apply only to new deliveries.
         self.before = SentBefore::default();
         self.recipients = Recipients::default();
         if let Some(filtered) = &mut self.filtered {
@@ -296,7 +299,7 @@ impl Window {
         self.resumed = Snapshot::of(CursorState { partly, ..CursorState::default() });
     }
 
-    /// Forgets what is open, without a change of the cursor: it is read again, as after a restart.
+    /// Discards the open parts without changing the cursor. They are read again, as after a restart.
     pub(super) fn read_anew(&mut self) {
         if self.open.is_empty() {
             return;
@@ -326,7 +329,8 @@ impl Window {
     }
 }
 
-/// The forms in which a part is prepared for consumers that need `needed` of filtered batches.
+/// Returns the forms in which to prepare a part. `needed` are the forms that the consumers need for filtered
+/// batches.
 fn forms(needed: Forms, is_filtered: bool, numbering: &Numbering) -> Forms {
     let padded = numbering.may_be_rewritten();
     // A consumer of a stored entry with an `ack_set` may never complete it if its index acknowledgements are ignored.

@@ -1,7 +1,8 @@
-//! Recipients: the consumers of an Exclusive or Failover subscription, followed by name across their connections.
+//! Recipients: the consumers of an Exclusive or Failover subscription, tracked by name across reconnections.
 //!
-//! A client silently drops what arrives below its last cumulative acknowledgement, even one that it has not sent yet. So a
-//! part is known to be shown only if its recipient has not received a higher id before.
+//! A client silently drops messages below its last cumulative acknowledgement, even if it has not sent that
+//! acknowledgement yet. A part is therefore known to have reached the application only if its recipient had
+//! not received a higher id before.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +10,20 @@ use weir_store::Position;
 
 use super::super::part::client_order;
 
-/// The number of recipients that are remembered while they are not connected.
+/// Maximum number of disconnected recipients that are tracked.
 const MAX_DISCONNECTED: usize = 16;
 
-/// A consumer of a client.
+/// A client's consumer, across reconnections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recipient {
-    /// Distinguishes it from an earlier consumer of the same name that was closed.
+    /// Distinguishes this recipient from an earlier, closed consumer of the same name.
     pub number: u64,
-    /// The highest id that it may hold, in the order of clients.
+    /// The highest id that the recipient may hold, in client order.
     pub highest: Option<Position>,
 }
 
 impl Recipient {
-    /// Whether it may hold this id or a higher one.
+    /// Returns whether the recipient may hold this id or a higher one.
     pub(super) fn has_reached(self, id: Position) -> bool {
         self.highest.map(client_order) >= Some(client_order(id))
     }
@@ -35,7 +36,7 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
-    /// Those of the previous process, which may have sent them entries up to here.
+    /// Restores the recipients of the previous process, which may have sent them entries up to `sent_up_to`.
     pub(super) fn resume(names: Vec<String>, sent_up_to: Option<Position>) -> Self {
         let mut recipients = Self::default();
         names.into_iter().for_each(|name| recipients.insert(name, sent_up_to));
@@ -47,7 +48,8 @@ impl Recipients {
         self.by_name.insert(name, Recipient { number: self.added, highest });
     }
 
-    /// Adds a consumer unless it is known; returns whether it is new. `connected` are the names of the others.
+    /// Adds a consumer unless it is already tracked, and returns whether it is new. `connected` names the
+    /// other consumers.
     pub(super) fn add(&mut self, name: &str, connected: &[&str]) -> bool {
         if self.by_name.contains_key(name) {
             return false;
@@ -61,12 +63,12 @@ impl Recipients {
         true
     }
 
-    /// Forgets a consumer that its client has closed.
+    /// Removes a consumer that its client has closed.
     pub(super) fn remove(&mut self, name: &str) {
         self.by_name.remove(name);
     }
 
-    /// Records that a consumer holds an id; returns what was known of it before.
+    /// Records that a consumer holds an id, and returns the recipient's previous state.
     pub(super) fn reach(&mut self, name: &str, id: Position) -> Option<Recipient> {
         let recipient = self.by_name.get_mut(name)?;
         let before = *recipient;

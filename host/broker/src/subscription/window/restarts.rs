@@ -1,25 +1,26 @@
-//! Clients outlive a restart, and acknowledge to us what they had from the process before. What that may have been, the
-//! cursor says; so it says it before any client has it.
+//! Acknowledgements across restarts. Clients outlive a broker restart, and acknowledge messages that the
+//! previous process delivered. The cursor records what may have been delivered, and is therefore persisted
+//! before the delivery.
 //!
-//! It does not follow each delivery. After a crash under consumers any entry may have been sent; if one of them
-//! received rewritten batches, any batch may have been rewritten: see `numbering`.
+//! The cursor does not track each delivery. After a crash with consumers connected, any entry may have been
+//! sent. If one of them received rewritten batches, any batch may have been rewritten: see `batch_index`.
 
 use weir_store::{CursorState, Filtered, Position};
 
 use super::numbering::Numbering;
 use super::{Indexes, Window};
 
-/// What the process before us has sent to clients.
+/// The deliveries that the previous process may have made.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SentBefore {
-    /// It may have sent entries up to here.
+    /// The highest position that may have been sent.
     pub(super) up_to: Option<Position>,
-    /// Filters may have kept messages for later.
+    /// Whether filters may have held messages back for later delivery.
     pub(super) has_kept_back: bool,
 }
 
 impl SentBefore {
-    /// Of a subscription that was there before, whose topic ended with `last`.
+    /// Derives the state from a stored cursor. `last` is the topic's last entry.
     pub(crate) fn of(cursor: &CursorState, last: Option<Position>) -> Self {
         match &cursor.filtered {
             None => Self { up_to: last, ..Self::default() },
@@ -29,22 +30,23 @@ impl SentBefore {
         }
     }
 
-    /// Whether a client that names this entry may have it from there.
+    /// Returns whether a client may have received this entry from the previous process.
     pub(super) fn may_hold(&self, position: Position) -> bool {
         Some(position) <= self.up_to
     }
 
-    /// Whether such a client has all of it that is not rejected, and of all that lies before.
+    /// Returns whether a client that holds this entry has also received every unrejected message up to and
+    /// including it.
     pub(super) fn holds_whole(&self, position: Position) -> bool {
         !self.has_kept_back && self.may_hold(position)
     }
 }
 
-/// Up to which position batches may have been sent rewritten.
+/// The position up to which batches may have been sent rewritten.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rewrites {
     up_to: Option<Position>,
-    /// The stored cursor says "up to the end of the topic", so that further rewrites need no write of their own.
+    /// Whether the stored cursor covers the whole topic, so that further rewrites need no cursor write.
     is_open_ended: bool,
 }
 
@@ -59,7 +61,7 @@ impl Rewrites {
 }
 
 impl Window {
-    /// The indexes under which clients may hold an entry that is not open here.
+    /// Returns the numbering under which clients may hold an entry that is not open.
     pub(super) fn numbering_of_new(&self, position: Position) -> Numbering {
         match Some(position) {
             at if at > self.sent_up_to => Numbering::Unsent,
@@ -78,7 +80,7 @@ impl Window {
         }
     }
 
-    /// No filter is bound, so what is published from now on is not rewritten.
+    /// Records that no filter is bound, so that newly published batches are not rewritten.
     pub(crate) fn note_no_filters(&mut self) {
         self.version += u64::from(std::mem::take(&mut self.rewrites.is_open_ended));
     }
@@ -90,7 +92,7 @@ impl Window {
         }
     }
 
-    /// Whether a filter may have removed messages from a batch of which the cursor lists these.
+    /// Returns whether a filter may have removed messages from a batch for which the cursor lists `unacked`.
     pub(super) fn may_be_reduced(&self, position: Position, left: &Indexes) -> bool {
         *left != Indexes::All && self.filtered.as_ref().is_some_and(|it| Some(position) <= it.reduced_up_to)
     }
@@ -105,7 +107,7 @@ impl Window {
         }
     }
 
-    /// Whether later entries may have been sent before this one, by this process or an earlier one.
+    /// Returns whether this process or an earlier one may have sent later entries before this one.
     pub(super) fn may_be_deferred(&self, position: Position) -> bool {
         self.filtered.as_ref().is_some_and(|filtered| Some(position) <= filtered.deferred_up_to)
     }
@@ -119,12 +121,12 @@ impl Window {
         }
     }
 
-    /// The version of the cursor that has to survive the end of the machine before anything more is sent.
+    /// Returns the cursor version that must be synced to disk before anything more is sent.
     pub(crate) fn needed(&self) -> u64 {
         self.needed
     }
 
-    /// Filters judge from now on.
+    /// Records that filters evaluate this subscription's messages from now on.
     pub(crate) fn note_filters(&mut self) {
         if self.filtered.is_none() {
             self.filtered = Some(Filtered::default());
@@ -132,17 +134,18 @@ impl Window {
         }
     }
 
-    /// A message waits while others go past it.
+    /// Records that a message waits while others overtake it.
     pub(super) fn note_kept_back(&mut self) {
         let Some(filtered) = &mut self.filtered else { return };
-        // What a client names it may have from us, then.
+        // An id that a client acknowledges may now come from this process too.
         self.before.has_kept_back = true;
         if !std::mem::replace(&mut filtered.has_kept_back, true) {
             self.need_written();
         }
     }
 
-    /// Entries are about to be sent: gives back the version of the cursor that has to be written first.
+    /// Records that entries are about to be sent, and returns the cursor version that must be persisted
+    /// first.
     pub(crate) fn note_sending(&mut self) -> u64 {
         if self.filtered.as_mut().is_some_and(|filtered| filtered.sent_up_to.take().is_some()) {
             self.need_written();
@@ -150,12 +153,13 @@ impl Window {
         self.needed
     }
 
-    /// Whether no consumer is left, and the cursor does not say yet how far entries were sent.
+    /// Returns whether no consumer is left and the cursor does not yet record how far entries were sent.
     pub(crate) fn may_rest(&self) -> bool {
         self.seats.is_empty() && matches!(self.filtered, Some(Filtered { sent_up_to: None, .. }))
     }
 
-    /// Has it say so, if it [may](Self::may_rest). For when nothing is being read: whatever is sent next is read first.
+    /// Records in the cursor how far entries were sent, if [that is needed](Self::needs_idle_checkpoint).
+    /// Call this only while no read is in progress, so that the next delivery starts with a read.
     pub(crate) fn note_rest(&mut self) {
         if self.may_rest()
             && let Some(filtered) = &mut self.filtered
@@ -167,7 +171,8 @@ impl Window {
         }
     }
 
-    /// A client has closed its consumer: the next one of that name is another one, unless it is there already.
+    /// Removes the recipient of a consumer that its client has closed, unless another consumer of that name
+    /// is already connected.
     pub(crate) fn forget_recipient(&mut self, seat: u64, name: &str) {
         if self.seats.iter().all(|(id, other)| *id == seat || other.who.name != name) {
             self.recipients.remove(name);
@@ -175,12 +180,12 @@ impl Window {
         }
     }
 
-    /// Whether filters judge, or have judged what is not acknowledged.
+    /// Returns whether filters apply, or have evaluated messages that are still unacknowledged.
     pub(crate) fn is_filtered(&self) -> bool {
         self.filtered.is_some()
     }
 
-    /// What the cursor says of them.
+    /// Returns the filter state to store in the cursor.
     pub(crate) fn filtered(&self) -> Option<Filtered> {
         let filtered = self.filtered.as_ref()?;
         Some(Filtered { consumers: self.recipients.names(), ..*filtered })

@@ -1,4 +1,4 @@
-//! Which consumer gets what: one of them everything, each in its turn, or by key.
+//! Consumer selection: single active consumer, round-robin, or by key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,15 @@ use super::{KeyHash, KeyRanges, Part, Place, Prepared, Window};
 use crate::budget::{Held, Share};
 
 impl Window {
-    /// Whether consumers get entries side by side, and each answers for its own.
+    /// Returns whether several consumers receive entries concurrently and acknowledge them individually.
     pub(super) fn is_shared(&self) -> bool {
         self.kind.is_some_and(SubscriptionType::is_shared)
     }
 
-    /// Shares what there is in this way from now on; there are no consumers. `partition`: of which partition of its
-    /// topic the subscription is.
+    /// Sets the subscription type and the topic's partition index. No consumer may be connected.
     pub(crate) fn share_as(&mut self, kind: SubscriptionType, partition: Option<u32>) {
         if self.kind != Some(kind) {
-            // What is on its way was read for others.
+            // A read in progress was made for a different subscription type.
             self.epoch += 1;
         }
         self.kind = Some(kind);
@@ -29,28 +28,28 @@ impl Window {
         if kind != SubscriptionType::KeyShared {
             self.keys = None;
         } else if self.keys.is_none() {
-            // Keys are known of what is read from now on: so what is open is read anew.
+            // Keys are recorded only at read time, so the open parts must be read again.
             self.read_anew();
             self.keys = Some(Box::default());
         }
     }
 
-    /// Whether the keys of new entries are wanted.
+    /// Returns whether entries are routed by key.
     pub(crate) fn shares_by_key(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// Takes the keys of entries that were read.
+    /// Records the keys of the entries in the latest read.
     pub(crate) fn note_keys(&mut self, read: BTreeMap<Position, KeyHash>) {
         if let Some(keys) = &mut self.keys {
             keys.note(read);
         }
     }
 
-    /// Checks the ranges that another consumer names against those of the others.
+    /// Validates a new consumer's key hash ranges against those of the connected consumers.
     ///
     /// # Errors
-    /// With what is wrong with them.
+    /// Returns a description of the conflict.
     pub(crate) fn check_ranges(&self, ranges: Option<&KeyRanges>) -> Result<(), String> {
         if ranges.is_some_and(Vec::is_empty) {
             return Err("Ranges for KeyShared policy must not be empty.".to_owned());
@@ -59,7 +58,7 @@ impl Window {
             ranges.sort_unstable_by_key(|range| *range.start());
             if let Some(two) = ranges.windows(2).find(|two| overlap(&two[0], &two[1])) {
                 let (start, end) = (two[1].start(), two[1].end());
-                return Err(format!("Range conflict: the consumer names keys of {start}-{end} twice"));
+                return Err(format!("Range conflict: the consumer's own ranges overlap at {start}-{end}"));
             }
         }
         for seat in self.seats.values() {
@@ -70,19 +69,19 @@ impl Window {
                     if let Some(range) = ranges.iter().find(both) {
                         let (start, end, name) = (range.start(), range.end(), &seat.who.name);
                         return Err(format!(
-                            "Range conflict with consumer {name}: it has keys of {start}-{end}"
+                            "Range conflict with consumer {name}: it owns keys in {start}-{end}"
                         ));
                     }
                 }
-                _ => return Err("some consumers name the ranges of their keys, and others do not".to_owned()),
+                _ => return Err("consumers with and without key hash ranges cannot share a subscription".to_owned()),
             }
         }
         Ok(())
     }
 
-    /// Chooses who gets everything on a failover subscription, and tells those for whom that is news. The best is who
-    /// has the lowest priority level. Among equals it stays who it is; partitions are spread over them, by their names,
-    /// as Pulsar does.
+    /// Chooses the active consumer of a Failover subscription, and notifies the consumers whose status
+    /// changes. The lowest priority level wins. Among equals, the current consumer stays active, except that
+    /// partitions are spread over them by name, as in Pulsar.
     pub(super) fn choose_active(&mut self) {
         if self.kind != Some(SubscriptionType::Failover) {
             self.active = None;
@@ -100,7 +99,7 @@ impl Window {
         };
         let chosen = chosen.map(|(_, id)| *id);
         if let Some(before) = self.active.filter(|before| Some(*before) != chosen) {
-            // What it has not acknowledged goes to the next, in order.
+            // Its unacknowledged parts go to the new active consumer, in order.
             let out: Vec<Part> =
                 self.seats.get(&before).into_iter().flat_map(|seat| seat.out.iter().copied()).collect();
             out.into_iter().for_each(|part| self.take_back(part, false));
@@ -112,7 +111,7 @@ impl Window {
         }
     }
 
-    /// The name of who gets everything, on a failover subscription.
+    /// Returns the name of the active consumer of a Failover subscription.
     pub(crate) fn active_name(&self) -> Option<&str> {
         Some(&self.seats.get(&self.active?)?.who.name)
     }
@@ -121,7 +120,7 @@ impl Window {
         self.takers().next().is_some()
     }
 
-    /// Consumers that can take something: by priority, and within a level from the one whose turn it is.
+    /// Returns the consumers that can accept an entry: by priority level, and round-robin within a level.
     pub(super) fn takers(&self) -> impl Iterator<Item = (u64, &Seat)> {
         let (shared, active) = (self.is_shared(), self.active);
         let seats = self.levels.iter().flat_map(|level| {
@@ -133,31 +132,31 @@ impl Window {
         seats.map(|(id, seat)| (*id, seat))
     }
 
-    /// The forms that the connected consumers need of a filtered batch.
+    /// Returns the forms that the connected consumers need for a filtered batch.
     pub(super) fn forms_needed(&self) -> Forms {
         let is_rewritten = |seat: &Seat| seat.batches == PartialBatches::Rewritten;
         let masked = !self.seats.values().all(is_rewritten);
         Forms { masked, rewritten: !masked || self.seats.values().any(is_rewritten), padded: false }
     }
 
-    /// The key ranges to which a reader has limited its subscription.
+    /// Returns the key hash ranges to which a reader has limited its subscription.
     pub(crate) fn only_keys(&self) -> Option<KeyRanges> {
         self.seats.values().next().filter(|_| !self.is_shared())?.ranges.clone()
     }
 
-    /// The shares of those that can take something, each once, in their turn.
+    /// Returns the distinct connection budgets of the available consumers, in dispatch order.
     pub(crate) fn takers_shares(&self) -> Vec<Share> {
         let mut seen = BTreeSet::new();
         let shares = self.takers().map(|(_, seat)| &seat.share);
         shares.filter(|share| seen.insert(share.id())).cloned().collect()
     }
 
-    /// The next consumer that can take it and has room for it in its share.
+    /// Returns the next available consumer whose connection budget can take over `reservation`.
     fn taker(&self, held: &mut Held) -> Option<u64> {
         self.takers().find(|(_, seat)| held.move_to(&seat.share)).map(|(id, _)| id)
     }
 
-    /// Hands out what is prepared. Gives back whether somebody could take more if its connection had room.
+    /// Dispatches the prepared parts. Returns whether a consumer is limited only by its connection budget.
     pub(super) fn hand_out(&mut self) -> bool {
         if self.keys.is_some() {
             return self.hand_out_by_key();
@@ -165,7 +164,7 @@ impl Window {
         let mut kept = Vec::new();
         self.offer_anew();
         while let Some((part, mut prepared)) = self.prepared.pop_first() {
-            // What was read before goes first: where one consumer gets it all, that is the order.
+            // Earlier parts go first, which preserves the order for a single active consumer.
             let after_another = self.first_ready().is_some_and(|ready| ready < part);
             let turn = self.turn(part);
             let taker = match turn {
@@ -180,7 +179,7 @@ impl Window {
             let taker = taker.filter(|id| prepared.held.move_to(&self.seats[id].share));
             match taker {
                 Some(id) => self.hand_to(id, part, prepared),
-                // Others go past it.
+                // Later parts may overtake this one.
                 None if !after_another && turn != Turn::Anybody => kept.push((part, prepared)),
                 None => {
                     self.prepared.insert(part, prepared);
@@ -192,7 +191,8 @@ impl Window {
         false
     }
 
-    /// To each consumer what is first of its keys, and notes what is to be read for it.
+    /// Dispatches the first part of each key to its owner, and records which parts must be read for each
+    /// consumer.
     fn hand_out_by_key(&mut self) -> bool {
         self.wanted.clear();
         let mut lacks_room = false;
@@ -259,7 +259,7 @@ impl Window {
         }
     }
 
-    /// What is to be read once more now.
+    /// Returns the parts to replay now.
     pub(super) fn to_read(&self) -> &BTreeSet<Part> {
         if self.keys.is_some() { &self.wanted } else { &self.ready }
     }

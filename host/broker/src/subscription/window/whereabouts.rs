@@ -1,4 +1,4 @@
-//! Where one message is, for people who ask.
+//! Message status within the dispatch state, for delivery diagnosis.
 
 use std::time::SystemTime;
 
@@ -9,62 +9,62 @@ use super::super::seat::millis;
 use super::{Part, Place, Window};
 use crate::stats::PausedStats;
 
-/// Why what lies before a subscription's first entry was not read.
+/// The reason why the entries before a subscription's start position were not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Began {
-    /// It is done: the process before us knew how.
+    /// The cursor was loaded from the store: a previous process completed them.
     Before,
-    /// The subscription was made with this as its begin.
+    /// The subscription was created at this position.
     Here,
-    /// It was set to this place.
+    /// A seek moved the cursor to this position.
     Set,
 }
 
-/// Where a message is. Moments are in milliseconds since 1970.
+/// The status of a message. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Whereabouts {
-    /// It lies behind what was read.
+    /// The message is after the frontier.
     Unread,
-    /// It was read, and will be once more.
+    /// The message has been read and will be replayed.
     Ready,
-    /// It is being read or judged.
+    /// The message is being read or evaluated.
     Judging,
-    /// It is accepted, and no consumer can take it.
+    /// The message is accepted, but no consumer is available.
     Prepared,
-    /// This one of its key comes first, and a filter keeps it waiting.
+    /// The message waits for this earlier message with the same key, which is rescheduled or withheld.
     InLine(MessagePlace),
-    /// It is at a consumer, or on its way there.
+    /// The message is queued for a consumer, or sent.
     Out { consumer: String, times: u32 },
-    /// A filter wants to be asked again then.
+    /// A filter rescheduled the message.
     Rescheduled { until: u64 },
-    /// It could not be judged, so often, and will be judged again then.
+    /// The evaluation has failed `times` times and will be retried.
     Withheld { until: u64, times: u32 },
-    /// The subscription is through with it.
+    /// The message is complete.
     Done,
-    /// It was never read here.
+    /// The message precedes the start position, so this process never read it.
     Passed(Began),
 }
 
-/// What stands between a subscription and its next message.
+/// The subscription-wide conditions that affect delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Surroundings {
-    /// Why nothing is delivered.
+    /// The reason why delivery is paused, if it is.
     pub paused: Option<PausedStats>,
     pub consumers: usize,
-    /// Those that can take something.
+    /// The number of consumers that can accept an entry.
     pub takers: usize,
-    /// Filters have judged here, now or before.
+    /// Whether filters apply or have applied.
     pub is_filtered: bool,
 }
 
 impl Window {
-    /// It has just been made, or was there before.
+    /// Sets the reason for the start position.
     pub(crate) fn that_began(mut self, began: Began) -> Self {
         self.began.1 = began;
         self
     }
 
-    /// Where a message is.
+    /// Returns the status of a message.
     pub(crate) fn whereabouts(&self, place: MessagePlace, now: Instant) -> Whereabouts {
         let MessagePlace { position, index } = place;
         let Some((part, open)) = self.parts_of(position).find(|(_, open)| open.contains(index)) else {
@@ -103,7 +103,7 @@ impl Window {
         }
     }
 
-    /// The message of the same key that lies before this one, and waits to be judged again.
+    /// Returns the earlier message with the same key that is waiting for another evaluation.
     fn holds_up(&self, part: Part, place: MessagePlace) -> Option<MessagePlace> {
         let first @ Part { position, .. } = self.keys.as_ref()?.first_in_line(part)?;
         let index = self.open.get(&first)?.waiting.iter().map(|waiting| waiting.index).min()?;
