@@ -260,7 +260,7 @@ impl Core {
         Ok((low > among.start).then(|| before(low)).flatten())
     }
 
-    /// Returns the cursor for a new subscription. Blocks on disk I/O for [`StartPosition::Since`].
+    /// Returns the cursor for a new subscription. Blocks on disk I/O for [`SubscriptionStart::Since`].
     pub(super) fn start_at(&self, start: Start) -> Result<CursorState, BrokerError> {
         let mark_delete = match start {
             Start::Earliest => None,
