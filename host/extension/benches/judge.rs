@@ -1,10 +1,10 @@
-//! What a judgement costs, against a direct call of the same function.
+//! Benchmark of filter evaluation, compared with a direct call of the same function.
 //!
-//! A message is six borrowed pairs of name and value; building the view of a batch is part of what is measured.
-//! What the entry adds that messages lie in, and a chain of several filters, is measured by the bench `chain` of
-//! weir itself.
+//! A message is six borrowed name-value pairs. Building the batch view is included in the measurement. The
+//! `chain` benchmark of the `weir` crate measures the added cost of the enclosing entry and of a chain of
+//! several filters.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held.
+//! Run by `make bench`. Exits with status 1 if a target is missed.
 
 use std::hint::black_box;
 use std::path::PathBuf;
@@ -18,26 +18,27 @@ use weir_extension::{CHILD, Field, FilterAndFields, Messages, Verdict, child_mai
 mod turns;
 use turns::{Alternative, Message, baseline, compare, messages, values};
 
-/// weir's own.
+/// The allocator that weir uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What a native library may cost, with the view built and with one that is there, in direct calls.
+/// Targets for a native library, as multiples of a direct call: including view construction, and with an
+/// existing view.
 const NATIVE_BAR: f64 = 1.35;
 const NATIVE_SHARED_BAR: f64 = 0.7;
 
-/// What a component may cost at a batch of 256: with two columns of text, and with one of text and one of
-/// numbers.
+/// Targets for a component at a batch size of 256: with two text columns, and with one text and one number
+/// column.
 const COMPONENT_BAR: f64 = 2.2;
 const NUMBERS_BAR: f64 = 1.8;
 
-/// Of each message, where payloads are read.
+/// Payload size in bytes, for filters that read payloads.
 const PAYLOAD: usize = 1024;
 
-/// How the view of a batch is made.
+/// Constructor of a batch view.
 type New = fn(Arc<[Field]>) -> Messages<'static>;
 
-/// The form of an artifact, its file's extension, and the view that the host makes for it.
+/// Artifact form, file extension, and the view constructor that the host uses for that form.
 const FORMS: [(&str, &str, New); 2] =
     [("native", "so", Messages::new), ("component", "wasm", Messages::for_components)];
 
@@ -45,7 +46,7 @@ fn passed(verdicts: &[Verdict]) -> usize {
     verdicts.iter().filter(|verdict| **verdict == Verdict::Accept).count()
 }
 
-/// Builds views of `batch` messages and has them judged.
+/// Returns a closure that builds views of `batch` messages and evaluates them.
 fn judged<'a>(
     (mut filter, fields): FilterAndFields,
     new: New,
@@ -58,10 +59,10 @@ fn judged<'a>(
     move || {
         let mut n = 0;
         for some in messages.chunks(batch) {
-            let mut filled = view.take().expect("put back below");
+            let mut filled = view.take().expect("the view is restored after each batch");
             fill(&mut filled, some);
             verdicts.clear();
-            filter.judge(&filled, &rows[..some.len()], &mut verdicts).expect("the guest judges all messages");
+            filter.judge(&filled, &rows[..some.len()], &mut verdicts).expect("the guest evaluates all messages");
             n += passed(&verdicts);
             view = Some(filled.recycle());
         }
@@ -69,7 +70,8 @@ fn judged<'a>(
     }
 }
 
-/// As [`judged`] all at once, with a view that is already there: what a further filter of a chain costs.
+/// Returns a closure that evaluates all messages in an existing view. This is the cost of each additional
+/// filter in a chain.
 fn judged_again<'a>(
     (mut filter, fields): FilterAndFields,
     new: New,
@@ -81,12 +83,12 @@ fn judged_again<'a>(
     let rows: Vec<u32> = (0..messages.len() as u32).collect();
     move || {
         verdicts.clear();
-        filter.judge(&view, &rows, &mut verdicts).expect("the guest judges all messages");
+        filter.judge(&view, &rows, &mut verdicts).expect("the guest evaluates all messages");
         passed(&verdicts)
     }
 }
 
-/// As [`judged`] at 256, of messages that have a payload.
+/// Like [`evaluator`] at a batch size of 256, for messages with a payload.
 fn with_payload<'a>(
     (mut filter, fields): FilterAndFields,
     new: New,
@@ -97,30 +99,30 @@ fn with_payload<'a>(
     let mut verdicts = Vec::new();
     let rows: Vec<u32> = (0..messages.len() as u32).collect();
     move || {
-        let mut filled = view.take().expect("put back below");
+        let mut filled = view.take().expect("the view is restored after each batch");
         for _ in messages {
             filled.row().payload(payload);
         }
         filled.fill_properties(0, messages.iter().map(Vec::as_slice));
         verdicts.clear();
-        filter.judge(&filled, &rows, &mut verdicts).expect("the guest judges all messages");
+        filter.judge(&filled, &rows, &mut verdicts).expect("the guest evaluates all messages");
         view = Some(filled.recycle());
         passed(&verdicts)
     }
 }
 
-/// The view of some messages.
+/// Appends `messages` to the view.
 #[inline(always)]
 fn fill<'a>(view: &mut Messages<'a>, messages: &[Message<'a>]) {
     let first = view.append(messages.len());
     view.fill_properties(first, messages.iter().map(Vec::as_slice));
 }
 
-/// Builds views and judges nothing.
+/// Returns a closure that builds views without evaluating them.
 fn viewed<'a>(fields: Arc<[Field]>, new: New, messages: &'a [Message<'a>]) -> impl FnMut() -> usize + 'a {
     let mut view: Option<Messages<'a>> = Some(new(fields).recycle());
     move || {
-        let mut filled = view.take().expect("put back below");
+        let mut filled = view.take().expect("the view is restored after each batch");
         fill(&mut filled, messages);
         view = Some(black_box(filled).recycle());
         0
@@ -133,7 +135,7 @@ fn main() -> ExitCode {
     }
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").into(), PathBuf::from);
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("failed to create a temporary directory");
     let open = |name: &str, extension: &str| -> FilterAndFields {
         let file = format!("{name}.{extension}");
         let opened = opened(&target.join("guests").join(&file), "{}", folder.path());
@@ -153,21 +155,21 @@ fn main() -> ExitCode {
         }
         let run = judged_again(open("urgent-west", file), new, &messages);
         let bar = (!component).then_some(NATIVE_SHARED_BAR);
-        alternatives.push(Alternative { bar, ..Alternative::new(&format!("{form}, view there"), 256, run) });
+        alternatives.push(Alternative { bar, ..Alternative::new(&format!("{form}, existing view"), 256, run) });
         let run = judged(open("urgent-number", file), new, &messages, 256);
         let bar = component.then_some(NUMBERS_BAR);
-        alternatives.push(Alternative { bar, ..Alternative::new(&format!("{form}, a number"), 256, run) });
+        alternatives.push(Alternative { bar, ..Alternative::new(&format!("{form}, number column"), 256, run) });
         let run = with_payload(open("urgent-payload", file), new, &messages, &payload);
-        alternatives.push(Alternative::new(&format!("{form}, 1 KiB of payload"), 256, run));
+        alternatives.push(Alternative::new(&format!("{form}, 1 KiB payload"), 256, run));
     }
-    // Beside a native library a component is given what that is given.
+    // In a chain with a native library, a component receives the view built for that library.
     let run = judged(open("urgent-west", "wasm"), Messages::new, &messages, 256);
-    alternatives.push(Alternative::new("component beside native", 256, run));
-    // The view alone: how much of the rest is not the form's.
+    alternatives.push(Alternative::new("component, native view", 256, run));
+    // View construction alone: the share of the cost that does not depend on the artifact form.
     let fields: Arc<[Field]> = ["region", "priority"].map(|name| Field::Property(name.into())).into();
     for (form, _, new) in FORMS {
         let run = viewed(fields.clone(), new, &messages);
-        alternatives.push(Alternative::new(&format!("the view alone, {form}"), 256, run));
+        alternatives.push(Alternative::new(&format!("view only, {form}"), 256, run));
     }
     if compare(alternatives) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

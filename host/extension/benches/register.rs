@@ -1,10 +1,12 @@
-//! How long it takes from bytes that arrive to the first verdict: compiled anew, and found compiled.
+//! Benchmark of the time from receiving an artifact to its first verdict, with a cold and a warm compilation
+//! cache.
 //!
-//! A component of about 100 KiB and one of 2 MB, which common crates make (regex, serde_json, toml, url). Anew
-//! is what somebody waits for who has just built it: reading is done, everything else is in it, the writing
-//! to disk too. Also shown is when Cranelift's code was in force, for which nobody waits.
+//! It uses a component of about 100 KiB and one of 2 MB built from common crates (regex, serde_json, toml,
+//! url). The cold time is what a developer waits for after a build. It includes everything except reading the
+//! file, even the write to disk. The table also shows when the Cranelift code became active; no caller waits
+//! for that.
 //!
-//! Run by `make bench`; exits with 1 when a bar is not held.
+//! Run by `make bench`. Exits with status 1 if a target is missed.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -13,17 +15,17 @@ use std::time::{Duration, Instant};
 
 use weir_extension::{CHILD, ClassName, Extensions, Kind, Limits, Messages, Options, Source, child_main};
 
-/// weir's own.
+/// The allocator that weir uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Component, class, and the bars in milliseconds: anew and found compiled.
+/// Component name, class, and the cold and cached targets in milliseconds.
 const COMPONENTS: [(&str, &str, f64, f64); 2] =
     [("urgent-west", "demo.UrgentWest", 120.0, 5.0), ("bulky", "demo.Bulky", 500.0, 15.0)];
 
 const TURNS: usize = 9;
 
-/// Registers, configures, makes an instance and has a message judged.
+/// Returns the time to register and configure a component, create an instance and evaluate one message.
 fn to_first_verdict(extensions: &Extensions, class: &ClassName, bytes: &[u8]) -> Duration {
     let source = Source::Upload {
         class: class.clone(),
@@ -36,20 +38,20 @@ fn to_first_verdict(extensions: &Extensions, class: &ClassName, bytes: &[u8]) ->
     };
     let payload = bytes::Bytes::from_static(br#"{"who":"somebody@example.com"}"#);
     let begun = Instant::now();
-    extensions.register(source).expect("the component is taken");
-    let configured = extensions.configured(class, Kind::Filter, None).expect("it is in force");
-    let mut filter = configured.filter().expect("an instance is made");
+    extensions.register(source).expect("the component is accepted");
+    let configured = extensions.configured(class, Kind::Filter, None).expect("the extension is active");
+    let mut filter = configured.filter().expect("failed to create an instance");
     let mut messages = Messages::new(Arc::clone(configured.reads()));
     messages.row().payload(&payload);
     let mut verdicts = Vec::new();
-    filter.judge(&messages, &[0], &mut verdicts).expect("a message is judged");
+    filter.judge(&messages, &[0], &mut verdicts).expect("failed to evaluate a message");
     begun.elapsed()
 }
 
-/// Waits for Cranelift's code; how long that took.
+/// Waits until the Cranelift code is active and returns the time waited.
 fn to_cranelift(extensions: &Extensions, class: &ClassName) -> Duration {
     let begun = Instant::now();
-    while extensions.info(class).expect("it is registered").code != "cranelift" {
+    while extensions.info(class).expect("the class is registered").code != "cranelift" {
         std::thread::park_timeout(Duration::from_millis(1));
     }
     begun.elapsed()
@@ -60,37 +62,37 @@ fn median(times: &mut [Duration]) -> f64 {
     times[times.len() / 2].as_secs_f64() * 1000.0
 }
 
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
     if std::env::var_os(CHILD).is_some() {
         return child_main();
     }
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").into());
-    println!("from bytes to the first verdict, ms (median of {TURNS}); Cranelift's code in force after\n");
+    println!("time from upload to first verdict and to active Cranelift code, in ms (median of {TURNS})\n");
     println!(
         "{:<14}{:>9}{:>8}  {:<16}{:>10}  {:<16}{:>10}",
-        "", "KiB", "anew", "bar", "compiled", "bar", "cranelift"
+        "", "KiB", "cold", "target", "cached", "target", "cranelift"
     );
     let mut held = true;
     let mut bar = |found: f64, bar: f64| {
         held &= found <= bar;
-        format!("{bar} {}", if found <= bar { "held" } else { "NOT HELD" })
+        format!("{bar} {}", if found <= bar { "met" } else { "MISSED" })
     };
     for (name, class, anew_bar, found_bar) in COMPONENTS {
         let path = Path::new(&target).join("guests").join(format!("{name}.wasm"));
         let bytes = std::fs::read(&path)
             .unwrap_or_else(|error| panic!("{}: {error}: run `make bench-guests`", path.display()));
-        let class = ClassName::new(class).expect("a class name");
+        let class = ClassName::new(class).expect("the class name is valid");
         let (mut anew, mut found, mut cranelift) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..TURNS {
-            let folder = tempfile::tempdir().expect("a temporary folder");
+            let folder = tempfile::tempdir().expect("failed to create a temporary directory");
             let limits = Limits { deadline: Duration::from_secs(10), ..Limits::default() };
             let extensions = Extensions::open(Options::new(folder.path().to_owned(), limits), Vec::new())
-                .expect("a table of extensions");
+                .expect("failed to open the registry");
             anew.push(to_first_verdict(&extensions, &class, &bytes));
             cranelift.push(to_cranelift(&extensions, &class));
-            extensions.remove(&class, true).expect("it is registered");
+            extensions.remove(&class, true).expect("the class is registered");
             found.push(to_first_verdict(&extensions, &class, &bytes));
         }
         let (anew, found) = (median(&mut anew), median(&mut found));

@@ -1,4 +1,5 @@
-//! The seam between the table and the two forms: what an opened artifact can do, whatever it is.
+//! Artifact loading, and the interface through which the registry uses native libraries, components and
+//! built-ins alike.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,126 +25,126 @@ mod sniff;
 pub(crate) use describe::fields_of;
 pub(crate) use sniff::{CUT, sniff};
 
-/// What an artifact says of itself.
+/// Metadata that an artifact declares.
 #[derive(Clone, Debug)]
 pub(crate) struct Description {
-    /// Its class name.
+    /// Class name.
     pub class: ClassName,
-    /// What it can do.
+    /// Extension kinds that the artifact implements.
     pub kinds: Vec<Kind>,
-    /// Its own version, free text.
+    /// Version of the artifact, as free text.
     pub version: String,
-    /// The contract's version that it was built against: `major.minor`.
+    /// Contract version that the artifact was built against, as `major.minor`.
     pub contract: String,
-    /// The JSON Schema of its configuration.
+    /// JSON Schema of the configuration.
     pub schema: Value,
 }
 
-/// An opened artifact: a native library, a compiled component or a built-in. Instances are made from it.
+/// A loaded native library, compiled component or built-in, from which instances are created.
 pub(crate) trait Loaded: Send + Sync {
-    /// What it says of itself.
+    /// Returns the metadata that the artifact declares.
     fn description(&self) -> &Description;
 
-    /// Who compiled what runs of it; `None` where nobody did.
+    /// Returns the compiler that produced the running code, or `None` if weir did not compile it.
     fn compiled_by(&self) -> Option<CompiledBy> {
         None
     }
 
-    /// What it takes, as far as that can be told: of a component.
+    /// Returns the memory use and compilation time. These are measured only for components.
     fn cost(&self) -> Arc<Cost> {
         Arc::default()
     }
 
-    /// Whether its filters take properties in the form of [`Messages::for_components`]; others read them too,
-    /// at some cost.
+    /// Returns whether this is a component. Components read properties in the layout of
+    /// [`Messages::for_components`]; other forms can read that layout at some extra cost.
     ///
     /// [`Messages::for_components`]: crate::Messages::for_components
     fn is_component(&self) -> bool {
         false
     }
 
-    /// What it stands for, if it is a reference: then that is asked for everything else.
+    /// Returns the target if this is a reference. All other calls must then go to the target.
     fn refers_to(&self) -> Option<&Reference> {
         None
     }
 
-    /// Hands it a configuration (JSON that its schema has accepted) and gives back the fields that it
-    /// will read then. Empty for a lister.
+    /// Passes a schema-validated JSON configuration to the extension and returns the fields that it will
+    /// read. The list is empty for a lister.
     ///
     /// # Errors
-    /// When it refuses the configuration (kind `Error`), or breaks.
+    /// Fails if the extension rejects the configuration (kind `Error`) or the call fails.
     fn configure(&self, config: &str) -> Result<Vec<Field>, Broke>;
 
-    /// A fresh filter instance; `fields` are what [`configure`](Self::configure) gave back.
+    /// Creates a filter instance. `fields` is the result of [`configure`](Self::configure).
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the instance cannot be created.
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, Broke>;
 
-    /// A fresh lister instance.
+    /// Creates a lister instance.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the instance cannot be created.
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, Broke>;
 }
 
-/// Who compiled the code in force of a component.
+/// The compiler that produced a component's active code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CompiledBy {
     /// `winch` or `cranelift`.
     pub by: &'static str,
-    /// What comes after Winch's code, or why nothing does.
+    /// Progress of the tier-up from Winch to Cranelift, or the reason why it will not happen.
     pub note: Option<String>,
 }
 
-/// What the instances of a component take at this moment, and what its code has taken.
+/// Current memory use and total compilation time of a component.
 #[derive(Default)]
 pub(crate) struct Cost {
-    /// Bytes of all their memories.
+    /// Total size of the memories of all instances, in bytes.
     pub(crate) memory: AtomicU64,
-    /// Microseconds by the clock until its code was there, that of both compilers: compiled, or found.
+    /// Wall-clock microseconds spent compiling or loading cached code, summed over both compilers.
     pub(crate) compiling: AtomicU64,
 }
 
 impl Cost {
-    /// Adds the time since then to what its code has taken.
+    /// Adds the time elapsed since `start` to the compilation time.
     pub(crate) fn compiled_since(&self, began: Instant) {
         let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.compiling.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// Adds what the same code has taken when it was opened before.
+    /// Adds the compilation time from an earlier load of the same code.
     pub(crate) fn add_compiling(&self, before: &Self) {
         self.compiling.fetch_add(before.compiling.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
-/// What a component is given only if its configuration says so.
+/// A capability that a component has only if the configuration file grants it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Grant {
-    /// It is told what time it is. It cannot wait: its deadline is of time on a core.
+    /// Permission to read the time. The component still cannot sleep, because its deadline counts CPU time.
     Clock,
 }
 
-/// All that one component is granted.
+/// The set of capabilities granted to a component.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
     clock: bool,
 }
 
 impl Grants {
-    /// Nothing.
+    /// The empty set.
     pub const NONE: Self = Self { clock: false };
 
-    /// Whether this is among them.
+    /// Returns whether the set contains `grant`.
     pub fn has(self, grant: Grant) -> bool {
         match grant {
             Grant::Clock => self.clock,
         }
     }
 
-    /// Each of them.
+    /// Returns the grants in the set.
     pub fn list(self) -> Vec<Grant> {
         [Grant::Clock].into_iter().filter(|grant| self.has(*grant)).collect()
     }
@@ -161,23 +162,23 @@ impl FromIterator<Grant> for Grants {
     }
 }
 
-/// What one extension may use. From `[extensions."…"]`.
+/// Resource limits of one extension, from `[extensions."…"]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// For one message (or one listing); a batch gets more, to at most this and 500 ms.
+    /// Time limit for one message or listing. A batch gets this limit per message, up to this limit plus 500
+    /// ms.
     pub deadline: Duration,
-    /// All memories of one instance together, in bytes.
+    /// Limit on the total memory of one instance, in bytes.
     pub memory: usize,
-    /// What it is granted. A native library needs none of it: it may do what weir may.
+    /// Granted capabilities. A native library needs none, because it runs with weir's permissions.
     pub grants: Grants,
 }
 
 impl Limits {
-    /// What a batch may take longer than one message. Keeps a dispatcher's wait bounded whatever the
-    /// size of its batches.
+    /// Maximum extra time for a batch over a single message. Bounds the dispatcher's wait for any batch size.
     const BATCH_ALLOWANCE: Duration = Duration::from_millis(500);
 
-    /// How long a call for `n` messages may take.
+    /// Returns the time limit for a call with `n` messages.
     pub(crate) fn deadline_of(&self, n: usize) -> Duration {
         let all = self.deadline.saturating_mul(u32::try_from(n).unwrap_or(u32::MAX));
         all.min(self.deadline.saturating_add(Self::BATCH_ALLOWANCE))
@@ -185,7 +186,8 @@ impl Limits {
 }
 
 impl std::fmt::Display for Limits {
-    /// As the configuration file names them.
+    /// Formats the limits with their configuration key names. Rollback records store this text and compare
+    /// it.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { deadline, memory, grants } = self;
         write!(f, "deadline {deadline:?}, memory {memory}, grants {:?}", grants.list())
@@ -193,56 +195,57 @@ impl std::fmt::Display for Limits {
 }
 
 impl Default for Limits {
-    /// 50 ms and 64 MiB.
+    /// Returns a 50 ms deadline, 64 MiB of memory and no grants.
     fn default() -> Self {
         Self { deadline: Duration::from_millis(50), memory: 64 << 20, grants: Grants::NONE }
     }
 }
 
-/// What the loader of artifacts needs to know.
+/// Options for compiling and loading artifacts.
 #[derive(Clone, Debug)]
 pub struct LoaderOptions {
-    /// Where compiled code and copies of native libraries lie; made if missing, for this user only.
+    /// Directory for compiled code and copies of native libraries. Created if missing, with access for this
+    /// user only.
     pub folder: PathBuf,
-    /// How the children that compile components and try libraries are started.
+    /// Command for the child processes that compile components and probe libraries.
     pub child: ChildCommand,
-    /// Components of this many bytes and more run Winch's code until that of Cranelift is ready.
+    /// Components of at least this many bytes run Winch code until the Cranelift code is ready.
     pub winch_from: usize,
-    /// The most native libraries that are held open.
+    /// Maximum number of loaded native libraries.
     pub max_libraries: usize,
 }
 
 impl LoaderOptions {
-    /// From where on [`winch_from`](Self::winch_from) pays: a component of 115 KB takes Cranelift 220 ms of a
-    /// busy core, and Winch 42. One of 20 KB is there in less than people notice either way, and is then
-    /// compiled once.
+    /// Default for [`winch_from`](Self::winch_from). On a busy core, a 115 KB component takes 220 ms with
+    /// Cranelift and 42 ms with Winch. A 20 KB component compiles without noticeable delay in either, so it
+    /// is compiled only once.
     pub const WINCH_FROM: usize = 48 << 10;
 
-    /// The defaults, with this folder.
+    /// Returns the default options for `directory`.
     pub fn new(folder: PathBuf) -> Self {
         Self { folder, child: ChildCommand::this_program(), winch_from: Self::WINCH_FROM, max_libraries: 256 }
     }
 }
 
-/// What opening artifacts has cost since the start, for the metrics.
+/// Artifact loading metrics since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoaderFigures {
-    /// Native libraries that are open. They are never closed: code of theirs may still run.
+    /// Number of loaded native libraries. They are never unloaded, because their code may still be running.
     pub libraries: usize,
-    /// The most that may be.
+    /// Maximum number of loaded native libraries.
     pub max_libraries: usize,
-    /// Components compiled, by either compiler.
+    /// Number of compilations by either compiler.
     pub compilations: u64,
-    /// The time that it took, by the clock.
+    /// Total wall-clock time of those compilations.
     pub compiling: Duration,
-    /// Components whose code was found compiled.
+    /// Number of components loaded from the compilation cache.
     pub found_compiled: u64,
-    /// Files of compiled code that were damaged or foreign, and made anew.
+    /// Number of cache files that were corrupt or incompatible and had to be recompiled.
     pub damaged: u64,
 }
 
-/// Opens artifacts. One for each process: it owns the engine, the compiled-code cache and the folder in
-/// which native libraries get paths never used before.
+/// Compiles and loads artifacts. There is one per process. It owns the engines, the compilation cache and the
+/// directory in which each native library gets a unique path.
 pub(crate) struct Loader {
     runtime: Arc<Runtime>,
     compiler: Arc<Compiler>,
@@ -250,17 +253,17 @@ pub(crate) struct Loader {
     libraries: Libraries,
 }
 
-/// Why bytes could not be opened: one sentence for the person who sent them, with what was found and
+/// An artifact could not be loaded. The message is for the user who supplied it and states what was found and
 /// what was expected.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct OpenError(pub String);
 
 impl Loader {
-    /// Starts the engine and makes the folders.
+    /// Starts the engines and creates the directories.
     ///
     /// # Errors
-    /// When the folder cannot be made, or belongs to another user.
+    /// Fails if a directory cannot be created or belongs to another user.
     pub(crate) fn new(options: LoaderOptions) -> std::io::Result<Self> {
         let runtime = Arc::new(Runtime::new());
         let LoaderOptions { folder, child, winch_from, max_libraries } = options;
@@ -271,19 +274,21 @@ impl Loader {
         Ok(Self { runtime, compiler, behind, libraries })
     }
 
-    /// Which form the bytes have.
+    /// Detects the artifact form of `bytes`.
     ///
     /// # Errors
-    /// When they are neither a component nor a library of this machine, or are cut: says what they are.
+    /// Fails if the bytes are truncated, or are neither a component nor a library for this machine. The error
+    /// names the detected file type.
     pub(crate) fn sniff(bytes: &[u8]) -> Result<Form, OpenError> {
         sniff(bytes)
     }
 
-    /// Compiles (in a limited child process, cached by digest) and describes a component.
+    /// Compiles a component and reads its description. Compilation runs in a resource-limited child process
+    /// and is cached by digest.
     ///
     /// # Errors
-    /// When it is not one of ours: no component, wrong world, unknown import, wrong contract version,
-    /// too greedy, breaks when asked to describe itself.
+    /// Fails if the bytes are not a component, or the component has the wrong world, an unknown import or an
+    /// unsupported contract version, exceeds its limits, or fails in `describe`.
     pub(crate) fn component(
         &self,
         bytes: &[u8],
@@ -293,7 +298,7 @@ impl Loader {
         match sniff(bytes)? {
             Form::Component => {}
             Form::Native | Form::BuiltIn | Form::Reference => {
-                return Err(OpenError("it is a native library; only components are taken here".into()));
+                return Err(OpenError("found a native library; only WebAssembly components are accepted here".into()));
             }
         }
         let began = Instant::now();
@@ -306,10 +311,11 @@ impl Loader {
         Ok(Arc::new(extension))
     }
 
-    /// Opens a native library from a private copy of `path`'s bytes under a path never used before.
+    /// Loads a native library from a private copy of `bytes` at a unique path.
     ///
     /// # Errors
-    /// When it is for another machine, has no root module of ours, another contract, or panics.
+    /// Fails if the library is for another architecture, lacks weir's root module, uses an unsupported
+    /// contract version, or panics.
     pub(crate) fn native(
         &self,
         bytes: &[u8],
@@ -320,16 +326,16 @@ impl Loader {
         match sniff(bytes)? {
             Form::Native => {}
             Form::Component | Form::BuiltIn | Form::Reference => {
-                return Err(OpenError("it is a component, not a native library".into()));
+                return Err(OpenError("found a WebAssembly component, not a native library".into()));
             }
         }
-        // Native code cannot be limited: what it may use is what the process may use.
+        // Limits cannot be enforced on native code, which can use all resources of the process.
         let _ = limits;
         let extension = self.libraries.extension(bytes, sha256, from)?;
         Ok(extension)
     }
 
-    /// What opening artifacts has cost since the start.
+    /// Returns the loading metrics since startup.
     pub(crate) fn figures(&self) -> LoaderFigures {
         let counters = &self.compiler.counters;
         LoaderFigures {
@@ -343,24 +349,24 @@ impl Loader {
     }
 }
 
-/// A filter instance, and the fields that it reads.
+/// A filter instance and the fields that it reads.
 #[doc(hidden)]
 pub type FilterAndFields = (Box<dyn MessageFilter>, Arc<[Field]>);
 
-/// An instance of a file's filter with `config`, and the fields that it reads: past the table, for
-/// benchmarks. Compiled code is kept in `folder`; this very program is started as the child.
+/// Creates a filter instance from a file without the registry, for benchmarks. Compiled code is cached in
+/// `directory`, and the current executable is used as the child process.
 ///
 /// # Errors
-/// A sentence, when the file is no artifact or refuses its configuration.
+/// Returns a message if the file is not a valid artifact or rejects `config`.
 #[doc(hidden)]
 pub fn opened(path: &Path, config: &str, folder: &Path) -> Result<FilterAndFields, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-    // What is measured is the code that is in force in the long run.
+    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    // Skip Winch: benchmarks measure the code that runs in steady state.
     let options = LoaderOptions { winch_from: usize::MAX, ..LoaderOptions::new(folder.to_owned()) };
     let loader =
-        Loader::new(options).map_err(|error| format!("{} cannot be used: {error}", folder.display()))?;
+        Loader::new(options).map_err(|error| format!("cannot use {}: {error}", folder.display()))?;
     let digest: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
-    // On a busy machine a thread may wait longer than a message may take.
+    // On a busy machine a thread may wait longer than the default deadline.
     let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
     let open = || {
         Ok::<_, OpenError>(match Loader::sniff(&bytes)? {
@@ -379,12 +385,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_gets_at_most_half_a_second_more_than_one_message() {
+    fn batch_deadline_exceeds_message_deadline_by_at_most_500_ms() {
         for (of_one, n, of_call) in
             [(50, 1, 50), (50, 10, 500), (50, 12, 550), (50, usize::MAX, 550), (10_000, 2, 10_500)]
         {
             let limits = Limits { deadline: Duration::from_millis(of_one), ..Limits::default() };
-            assert_eq!(limits.deadline_of(n), Duration::from_millis(of_call), "{n} of {of_one} ms");
+            assert_eq!(limits.deadline_of(n), Duration::from_millis(of_call), "{n} messages at {of_one} ms each");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Extensions that are part of weir: closures behind the same trait as artifacts, so that nobody has to
-//! ask whether an extension is one.
+//! Built-in extensions: closures behind the same trait as loaded artifacts, so callers need no special case
+//! for them.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, Broke> + Send 
 type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, Broke> + Send + Sync;
 type Reads = dyn Fn(&Value) -> Result<Vec<Field>, Broke> + Send + Sync;
 
-/// A built-in extension, to be handed to [`Extensions`](crate::Extensions).
+/// A built-in extension for the [`Registry`](crate::Registry).
 pub struct Builtin {
     description: Description,
     reads: Box<Reads>,
@@ -28,7 +28,7 @@ enum Make {
 }
 
 impl Builtin {
-    /// A filter that reads `fields`; `new` makes an instance from a configuration.
+    /// Creates a filter that reads `fields`. `new` creates an instance from a configuration.
     pub fn filter(
         class: ClassName,
         fields: Vec<Field>,
@@ -38,7 +38,7 @@ impl Builtin {
         Self { description: describe(class, Kind::Filter), reads, make: Make::Filter(Box::new(new)) }
     }
 
-    /// A lister; `new` makes an instance from a configuration.
+    /// Creates a lister. `new` creates an instance from a configuration.
     pub fn lister(
         class: ClassName,
         new: impl Fn(&Value) -> Result<Box<dyn TopicLister>, Broke> + Send + Sync + 'static,
@@ -47,21 +47,22 @@ impl Builtin {
         Self { description: describe(class, Kind::Lister), reads, make: Make::Lister(Box::new(new)) }
     }
 
-    /// With this JSON Schema for its configuration. Without one, any object is taken.
+    /// Sets the JSON Schema of the configuration. By default any object is accepted.
     #[must_use]
     pub fn with_schema(mut self, schema: Value) -> Self {
         self.description.schema = schema;
         self
     }
 
-    /// With this version. Without one, it has weir's.
+    /// Sets the version. The default is weir's version.
     #[must_use]
     pub fn with_version(mut self, version: &str) -> Self {
         version.clone_into(&mut self.description.version);
         self
     }
 
-    /// With fields that depend on the configuration; an error refuses the configuration.
+    /// Sets a function that derives the fields to read from the configuration. An error rejects the
+    /// configuration.
     #[must_use]
     pub fn with_reads(
         mut self,
@@ -107,7 +108,7 @@ fn describe(class: ClassName, kind: Kind) -> Description {
 }
 
 fn parse(config: &str) -> Result<Value, Broke> {
-    serde_json::from_str(config).map_err(|cause| error(format!("its configuration is no JSON: {cause}")))
+    serde_json::from_str(config).map_err(|cause| error(format!("the configuration is not valid JSON: {cause}")))
 }
 
 fn error(reason: String) -> Broke {

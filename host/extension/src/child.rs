@@ -1,8 +1,9 @@
-//! Children of this very program, for what may go wrong without harm: compiling a component, opening a native library
-//! for the first time, and giving it a configuration.
+//! Child processes that isolate risky work: compiling a component, loading a native library for the first
+//! time, and testing a configuration on it.
 //!
-//! A child learns its task from an environment variable, gets its input as a file in memory on standard input, which it may
-//! write over, and answers with a frame on standard output. What the tasks are is in `compiled/` and `native/`.
+//! A child runs the weir executable and reads its task from an environment variable. Its standard input is an
+//! in-memory file, which it may overwrite. It replies with a checksummed frame on standard output. The tasks
+//! are implemented in `compiled/` and `native/`.
 
 use std::any::Any;
 use std::fs::File;
@@ -30,32 +31,33 @@ use crate::{compiled, frame, native};
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// The environment variable that tells a program that it was started as a child, and for what.
+/// Environment variable that marks a process as a child and names its task.
 pub const CHILD: &str = "WEIR_CHILD";
 
-/// The one that tells it where to keep what it makes.
+/// Environment variable with the path at which the child caches its output.
 pub(crate) const KEEP_AT: &str = "WEIR_CHILD_KEEPS_AT";
 
-/// The exit code of a child that says on standard error why it refuses its input.
+/// Exit code of a child that rejects its input. The reason is on standard error.
 pub(crate) const REFUSED: u8 = 3;
 
-/// The most that is read of what a child says on standard error.
+/// Maximum number of bytes retained from a child's standard error.
 const MAX_COMPLAINT: u64 = 16 << 10;
 
-/// How long a child's output is read on after its end. What it wrote is in the pipe by then; a process that
-/// it started, and that left its group, may hold the pipe open for as long as it likes.
+/// How long to keep reading a child's output after it exits. Its own output is already in the pipe, but a
+/// descendant that left the process group can hold the pipe open indefinitely.
 const AFTERWARDS: Duration = Duration::from_secs(2);
 
-/// How often a child, or a thread that reads its output, is sampled.
+/// Interval for sampling the active time of a child or of its output reader thread.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A child is starved if it was active for less than one part in this many of its lifetime.
+/// A child is starved if its active time is less than its lifetime divided by this number.
 const STARVED_RATIO: u32 = 10;
 
-/// How a child process is started: as this very program, which is to call [`child_main`] and nothing else then.
+/// Command that starts a child process. It runs the current executable, which must then call only
+/// [`child_main`].
 ///
-/// What a child answers is run as machine code of weir's own. So nobody can name another program, here or in the
-/// rest of this crate: the fields are private.
+/// weir executes a child's output as native code. The fields are therefore private, so that no other module
+/// can substitute a different program.
 #[derive(Clone, Debug)]
 pub struct ChildCommand {
     program: PathBuf,
@@ -63,9 +65,9 @@ pub struct ChildCommand {
 }
 
 impl ChildCommand {
-    /// This very program, with the argument `child`.
+    /// Returns the command that runs the current executable with the argument `child`.
     pub fn this_program() -> Self {
-        // The link names the running image even after the file was replaced by an upgrade.
+        // This link refers to the running image even after an upgrade has replaced the file.
         let running = PathBuf::from("/proc/self/exe");
         let program = match std::env::current_exe() {
             Ok(exe) if !running.exists() => exe,
@@ -75,25 +77,25 @@ impl ChildCommand {
     }
 }
 
-/// What a child is started for.
+/// The task of a child process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// Compile a component with Winch: somebody waits for it.
+    /// Compile a component with Winch while a caller waits.
     Winch,
-    /// Compile a component with Cranelift: somebody waits for it.
+    /// Compile a component with Cranelift while a caller waits.
     Cranelift,
-    /// Compile a component with Cranelift while Winch's code runs: nobody waits.
+    /// Compile a component with Cranelift in the background while its Winch code runs.
     Behind,
-    /// Open a native library.
+    /// Load a native library.
     Library,
-    /// Give a native library a configuration.
+    /// Test a configuration on a native library.
     Configuration,
 }
 
 impl Task {
     const ALL: [Self; 5] = [Self::Winch, Self::Cranelift, Self::Behind, Self::Library, Self::Configuration];
 
-    /// As the environment variable has it; also the label of the child's answer.
+    /// Returns the value of the environment variable, which is also the label of the child's reply frame.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Winch => "winch",
@@ -104,18 +106,18 @@ impl Task {
         }
     }
 
-    /// Whether it runs code of a native library.
+    /// Returns whether the task runs code from a native library.
     fn is_native(self) -> bool {
         matches!(self, Self::Library | Self::Configuration)
     }
 }
 
-/// The main function of a child: does its task under limits that it sets for itself first.
+/// Entry point of a child process. Sets its resource limits and runs its task.
 pub fn child_main() -> ExitCode {
     ExitCode::from(work())
 }
 
-/// The exit code of a child, after it has done its work.
+/// Runs the child's task and returns the exit code.
 fn work() -> u8 {
     let told = std::env::var(CHILD).unwrap_or_default();
     let done =
@@ -123,90 +125,90 @@ fn work() -> u8 {
             Some(Task::Library) => native::rehearse(),
             Some(Task::Configuration) => native::rehearse_configuration(),
             Some(task) => compiled::compile(task),
-            None => Err(format!("{CHILD} is {told:?}: weir starts its children by itself")),
+            None => Err(format!("invalid {CHILD} value {told:?}: only weir itself should start child processes")),
         });
     match done {
         Ok(()) => 0,
         Err(sentence) => {
-            // The parent may have gone away; there is nobody else to tell then.
+            // The write fails only if the parent has exited, and then the error cannot be reported.
             let _ = write!(io::stderr(), "{sentence}");
             REFUSED
         }
     }
 }
 
-/// Has the system end this process with the thread that waits for it: what loops here is to outlive no weir that was
-/// killed.
+/// Asks the kernel to kill this process when the parent thread exits, so that a looping child cannot outlive
+/// a killed weir.
 fn end_with_parent() -> Result<(), String> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
-        .map_err(|error| format!("the child cannot be tied to its parent: {error}"))?;
+        .map_err(|error| format!("cannot set the parent-death signal of the child process: {error}"))?;
     Ok(())
 }
 
-/// Sets limits of this process. One that is lower already stays.
+/// Sets resource limits for this process. An existing lower limit is not raised.
 pub(crate) fn limit_self(limits: &[(Resource, u64)]) -> Result<(), String> {
     for (resource, most) in limits {
-        // Linux looks at the hard limit of processor time first, and sends SIGKILL: the parent is to see
-        // SIGXCPU, which nothing else sends.
+        // Linux checks the hard CPU limit first and sends SIGKILL. Set it higher so that the parent sees
+        // SIGXCPU, which has no other cause.
         let hard = if *resource == Resource::Cpu { most + 1 } else { *most };
         let Rlimit { current, maximum } = getrlimit(*resource);
         let lower = |set: Option<u64>, new: u64| Some(set.map_or(new, |set| set.min(new)));
         let limit = Rlimit { current: lower(current, *most), maximum: lower(maximum, hard) };
-        setrlimit(*resource, limit).map_err(|error| format!("the child cannot be limited: {error}"))?;
+        setrlimit(*resource, limit).map_err(|error| format!("cannot set resource limits for the child process: {error}"))?;
     }
     Ok(())
 }
 
-/// Answers the parent.
+/// Writes the reply frame to the parent.
 pub(crate) fn answer(task: Task, content: &[u8]) -> Result<(), String> {
     let mut stdout = io::stdout().lock();
     let header = frame::header(task.as_str(), content);
     let written =
         stdout.write_all(&header).and_then(|()| stdout.write_all(content)).and_then(|()| stdout.flush());
-    written.map_err(|error| format!("the answer cannot be written: {error}"))
+    written.map_err(|error| format!("cannot write the reply to the parent process: {error}"))
 }
 
-/// How a child ended.
+/// Output and exit status of a finished child.
 pub(crate) struct Ended {
-    /// Its input, as it left it.
+    /// The input file, which the child may have overwritten.
     pub(crate) input: File,
-    /// What it wrote to standard output, up to the limit.
+    /// Standard output, truncated to the requested limit.
     pub(crate) output: Vec<u8>,
-    /// What it wrote to standard error.
+    /// Standard error.
     pub(crate) complaint: String,
     pub(crate) status: ExitStatus,
     pub(crate) by: End,
 }
 
-/// Who ended a child.
+/// The reason why a child ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// It ended, or was ended by one of its limits.
+    /// The child exited or hit one of its resource limits.
     Itself,
-    /// It took too long.
+    /// The child exceeded its timeout.
     Clock,
-    /// It got almost no processor time; see [`Errand::starved_after`].
+    /// The child got almost no CPU time; see [`ChildRequest::starved_after`].
     Starved,
-    /// [`Ender::end`] was called, or what it worked for is gone.
+    /// [`ChildCanceller::cancel`] was called, or the owner of the work was dropped.
     Ender,
 }
 
-/// Ends a child from another thread, and those started later.
+/// Cancels the running child and all later ones from another thread.
 #[derive(Default)]
 pub(crate) struct Ender {
     state: Mutex<(bool, Option<mpsc::Sender<End>>)>,
-    /// See [`Ender::work_for`].
+    /// See [`ChildCanceller::set_owner`].
     purpose: Mutex<Option<Weak<dyn Any + Send + Sync>>>,
 }
 
 impl Ender {
-    /// Ends the running child, if there is one; none is started from here on.
+    /// Kills the running child, if any, and cancels all later ones.
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.0 = true;
         if let Some(running) = state.1.take() {
-            // It has ended meanwhile if nobody listens.
+            // The send fails only if the child has already exited.
             let _ = running.send(End::Ender);
         }
     }
@@ -215,16 +217,16 @@ impl Ender {
         self.state.lock().0
     }
 
-    /// From here on children work for this: one is ended within a second once it is gone.
+    /// Ties children to `owner`: a running child is killed within a second after the owner is dropped.
     pub(crate) fn work_for(&self, purpose: Weak<dyn Any + Send + Sync>) {
         *self.purpose.lock() = Some(purpose);
     }
 
-    /// Waits for a child's end.
-    fn wait(&self, end: &Receiver<End>, child: u32, errand: &Errand<'_>) -> End {
+    /// Waits until the child exits or has to be killed, and returns the cause.
+    fn wait(&self, exits: &Receiver<End>, child: u32, errand: &Errand<'_>) -> End {
         let (begun, mut monitor) = (Instant::now(), Monitor::start(Observed::Process(child)));
         loop {
-            if let Ok(by) = end.recv_timeout(SAMPLE_INTERVAL) {
+            if let Ok(by) = exits.recv_timeout(SAMPLE_INTERVAL) {
                 return by;
             }
             if self.purpose.lock().as_ref().is_some_and(|purpose| purpose.strong_count() == 0) {
@@ -246,31 +248,31 @@ impl Ender {
     fn attach(&self, running: mpsc::Sender<End>) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.0 {
-            return Err(io::Error::new(io::ErrorKind::Interrupted, "weir is stopping"));
+            return Err(io::Error::new(io::ErrorKind::Interrupted, "weir is shutting down"));
         }
         state.1 = Some(running);
         Ok(())
     }
 }
 
-/// What to start a child for.
+/// Parameters for running a child.
 pub(crate) struct Errand<'a> {
     pub(crate) task: Task,
     pub(crate) input: &'a [u8],
-    /// Where to keep what it makes, if anywhere.
+    /// Path at which the child caches its output, if any.
     pub(crate) keep_at: Option<&'a Path>,
-    /// The most active time that it may use. Waiting for a processor does not count.
+    /// Limit on the child's active time, which excludes waiting for a CPU.
     pub(crate) timeout: Duration,
-    /// After this much wall-clock time it is ended if it is starved.
+    /// Wall-clock time after which a starved child is killed.
     pub(crate) starved_after: Option<Duration>,
-    /// The most that is kept of its answer.
+    /// Maximum number of bytes retained from standard output.
     pub(crate) max_output: u64,
 }
 
-/// Starts a child, hands it its input and waits for its end.
+/// Starts a child with the given input and waits for it to end.
 ///
 /// # Errors
-/// When it cannot be started or waited for.
+/// Fails if the child cannot be started or waited for.
 pub(crate) fn run(command: &ChildCommand, errand: &Errand<'_>, ender: &Ender) -> io::Result<Ended> {
     let mut input = in_memory()?;
     in_pieces(errand.input).try_for_each(|piece| input.write_all(piece))?;
@@ -278,41 +280,43 @@ pub(crate) fn run(command: &ChildCommand, errand: &Errand<'_>, ender: &Ender) ->
     let mut child = Command::new(&command.program);
     child.args(&command.args);
     if !errand.task.is_native() {
-        // A compiler needs nothing of it; a library is to see what it will see in weir.
+        // A compiler needs no environment. A library must see the same environment as in weir.
         child.env_clear();
     }
     let mut child = child
         .env(CHILD, errand.task.as_str())
         .envs(errand.keep_at.map(|path| (KEEP_AT, path)))
-        // weir's allocator takes a GiB of addresses at a time, unless it is told how many KiB: a child has no more.
+        // By default mimalloc reserves 1 GiB at a time, which is a child's entire address space. The value is
+        // in KiB.
         .env("MIMALLOC_ARENA_RESERVE", "65536")
         .stdin(input.try_clone()?)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        // A group of its own: what it starts ends with it.
+        // A separate process group lets weir kill the child's descendants too.
         .process_group(0)
         .spawn()?;
     converse(&mut child, input, errand, ender)
 }
 
-/// An empty file without a name.
+/// Creates an empty anonymous in-memory file.
 pub(crate) fn in_memory() -> io::Result<File> {
     Ok(memfd_create("weir", MemfdFlags::CLOEXEC)?.into())
 }
 
-/// Reads from the child and waits for its end, at once: else both sides would wait once a pipe is full.
+/// Reads the child's output while waiting for it to exit. Doing these in sequence would deadlock on a full
+/// pipe.
 fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) -> io::Result<Ended> {
-    let output = Drained::start(child.stdout.take().expect("piped above"), errand.max_output)?;
-    let complaint = Drained::start(child.stderr.take().expect("piped above"), MAX_COMPLAINT)?;
+    let output = Drained::start(child.stdout.take().expect("stdout is piped"), errand.max_output)?;
+    let complaint = Drained::start(child.stderr.take().expect("stderr is piped"), MAX_COMPLAINT)?;
     let (id, pid) = (child.id(), Pid::from_child(child));
     let (ended, end) = mpsc::channel();
     let attached = ender.attach(ended.clone());
     let by = std::thread::scope(|scope| {
         let watch = scope.spawn(move || {
-            // It is not taken off yet: until that is done below, no other process can get its number.
+            // Do not reap the child yet, so that its pid cannot be reused before the kill below.
             let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             let seen = retry_on_intr(|| waitid(WaitId::Pid(pid), options));
-            // Nobody listens any more if the clock was first.
+            // The receiver is gone if the timeout expired first.
             let _ = ended.send(End::Itself);
             seen
         });
@@ -323,10 +327,10 @@ fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) 
         if by != End::Itself {
             kill(pid);
         }
-        watch.join().map_err(|_panic| io::Error::other("the waiting thread panicked"))??;
+        watch.join().map_err(|_panic| io::Error::other("the thread waiting for the child process panicked"))??;
         Ok::<_, io::Error>(by)
     })?;
-    // What it has started and left behind.
+    // Kill any descendants that the child left running.
     kill(pid);
     let status = child.wait()?;
     Ok(Ended {
@@ -338,47 +342,48 @@ fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) 
     })
 }
 
-/// Ends a child that has not been taken off, and its group: it may have left that itself.
+/// Kills an unreaped child and its process group. Both are needed, because the child may have left the group.
 fn kill(child: Pid) {
     for killed in [kill_process(child, Signal::KILL), kill_process_group(child, Signal::KILL)] {
         if let Err(error) = killed {
-            debug!(%error, "a child ended as it was killed");
+            debug!(%error, "child process exited before it could be killed");
         }
     }
 }
 
-/// What a thread reads from a pipe.
+/// A thread that collects the output of a pipe.
 struct Drained {
     kept: Arc<Mutex<Vec<u8>>>,
-    /// Names the thread, and is disconnected when the thread ends.
+    /// Receives the reader thread's identity, and disconnects when that thread exits.
     reader: Receiver<Observed>,
 }
 
 impl Drained {
-    /// Reads to the end, keeping the first bytes: a writer whose reader stops would wait for ever.
+    /// Starts reading to end of file and retains the first `limit` bytes. If reading stopped earlier, the
+    /// writer would block forever.
     fn start(pipe: impl Read + Send + 'static, keep: u64) -> io::Result<Self> {
         let kept = Arc::default();
         let (running, reader) = mpsc::channel();
         let into = Arc::downgrade(&kept);
         std::thread::Builder::new().name("child-output".into()).spawn(move || {
-            // Nobody listens any more if it was given up.
+            // The receiver is gone if the reader was abandoned.
             let _ = running.send(Observed::this_thread());
-            // What was read before an error is judged by its checksum.
+            // The frame checksum decides whether output read before an error is usable.
             if let Err(error) = drain(pipe, keep, &into) {
-                debug!(%error, "a child's output cannot be read");
+                debug!(%error, "cannot read the output of a child process");
             }
         })?;
         Ok(Self { kept, reader })
     }
 
-    /// What was read to the end, or within [`AFTERWARDS`] of the thread's active time. The thread of one that was given
-    /// up ends, and closes the pipe, as soon as something is written to it.
+    /// Returns the output read up to end of file, or within [`DRAIN_TIMEOUT`] of the thread's active time. An
+    /// abandoned thread exits and closes the pipe on the next write to it.
     fn finish(self) -> Vec<u8> {
         if let Ok(thread) = self.reader.recv() {
             let mut monitor = Monitor::start(thread);
             while let Err(RecvTimeoutError::Timeout) = self.reader.recv_timeout(SAMPLE_INTERVAL) {
                 if monitor.sample() >= AFTERWARDS {
-                    debug!("something that a child has started holds its output open");
+                    debug!("a descendant of the child process is holding its output open");
                     break;
                 }
             }
@@ -402,7 +407,7 @@ fn drain(mut pipe: impl Read, keep: u64, into: &Weak<Mutex<Vec<u8>>>) -> io::Res
     }
 }
 
-/// A signal's number and name, for a sentence.
+/// Returns the number and name of the terminating signal, for error messages.
 pub(crate) fn signal_of(status: ExitStatus) -> Option<String> {
     const NAMES: [(i32, &str); 8] = [
         (4, "SIGILL"),
@@ -419,7 +424,7 @@ pub(crate) fn signal_of(status: ExitStatus) -> Option<String> {
     Some(known.map_or_else(|| format!("signal {signal}"), |(_, name)| format!("signal {signal} ({name})")))
 }
 
-/// The first lines of foreign text, on one line.
+/// Collapses untrusted text to a single line of at most 300 characters.
 pub(crate) fn sentence(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").chars().take(300).collect()

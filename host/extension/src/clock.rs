@@ -1,8 +1,9 @@
-//! Clocks that leave out the time spent waiting for a processor.
+//! Clocks that exclude the time spent waiting for a CPU.
 //!
-//! The *active time* of a thread is its CPU time plus the time that it sleeps or blocks. Limits on extensions use it
-//! instead of wall-clock time: a busy machine must not make a healthy extension look slow, and a native library that
-//! blocks must still be noticed. Where `/proc` cannot be read, active time is wall-clock time.
+//! The *active time* of a thread is its CPU time plus the time it sleeps or blocks. Extension limits use
+//! active time instead of wall-clock time: a busy machine must not make a healthy extension look slow, and a
+//! native library that blocks must still be detected. If `/proc` cannot be read, active time equals
+//! wall-clock time.
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -12,21 +13,21 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// A [`Stopwatch`] measures shorter spans by the wall clock, and reuses a reading for this long. Most calls take
-/// less time than the system calls for a reading.
+/// A [`Stopwatch`] measures shorter spans by the wall clock and reuses a reading for this long. Most
+/// extension calls are faster than the system calls for a reading.
 const RESOLUTION: Duration = Duration::from_millis(2);
 
 /// The unit of CPU time in `/proc/…/stat` (`USER_HZ` is 100).
 const STAT_TICK: Duration = Duration::from_millis(10);
 
-/// The most blocked time that one sample adds. After a longer gap the observer itself was stopped or starved, and the
-/// sample says nothing about the time in between.
+/// Maximum blocked time that one sample adds. A longer gap means that the observer itself was stopped or
+/// starved, so the sample is not representative of it.
 const MAX_SAMPLE_GAP: Duration = Duration::from_secs(1);
 
-/// The CPU time that the calling thread has used.
+/// Returns the CPU time used by the calling thread.
 ///
 /// # Panics
-/// Never: the time is not negative.
+/// Never, because CPU time is not negative.
 pub fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("CPU time is not negative")
 }
@@ -46,7 +47,7 @@ thread_local! {
 }
 
 impl Reading {
-    /// A reading that is at most [`RESOLUTION`] older than `now`.
+    /// Returns a reading that is at most [`RESOLUTION`] older than `now`.
     fn at(now: Instant) -> Self {
         let recent = LAST_READING.get().filter(|last| now.saturating_duration_since(last.at) < RESOLUTION);
         recent.unwrap_or_else(|| {
@@ -57,6 +58,8 @@ impl Reading {
     }
 }
 
+/// Returns the calling thread's total time in the run queue.
+///
 /// Source: Linux `Documentation/scheduler/sched-stats.rst`; the second field, in nanoseconds.
 fn queued() -> Option<Duration> {
     let mut line = [0; 64];
@@ -73,14 +76,14 @@ pub struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// Starts measuring. For code that cannot block, such as a component, only CPU time counts: that also leaves out
-    /// the time in which the whole process is suspended.
+    /// Starts measuring. For code that cannot block, such as a component, only CPU time counts. That also
+    /// excludes time during which the whole process is suspended.
     pub fn start(can_block: bool) -> Self {
         let began = Instant::now();
         Self { began, reading: Reading::at(began), can_block }
     }
 
-    /// The active time since the start or the last lap.
+    /// Returns the active time since the start or the last lap.
     pub fn lap(&mut self) -> Duration {
         let now = Instant::now();
         let wall = now.duration_since(std::mem::replace(&mut self.began, now));
@@ -95,7 +98,7 @@ impl Stopwatch {
         }
     }
 
-    /// When the last lap ended, or the measurement started.
+    /// Returns when the last lap ended, or when the measurement started.
     pub fn last_lap(&self) -> Instant {
         self.began
     }
@@ -110,16 +113,16 @@ pub enum Observed {
     Process(u32),
 }
 
-/// What `/proc` reports of an [`Observed`].
+/// The state of a [`MonitorTarget`] according to `/proc`.
 #[derive(Clone, Copy)]
 struct Sample {
     cpu: Duration,
-    /// It runs, or waits for a processor.
+    /// Whether the target is running or waiting for a CPU.
     is_runnable: bool,
 }
 
 impl Observed {
-    /// The calling thread.
+    /// Returns the target for the calling thread.
     pub fn this_thread() -> Self {
         let link = Path::new("/proc/thread-self");
         Self::Thread(fs::canonicalize(link).unwrap_or_else(|_no_proc| link.to_owned()))
@@ -140,7 +143,10 @@ impl Observed {
 }
 
 impl Sample {
-    /// Source: proc_pid_stat(5); fields 3 (state), 14 (utime) and 15 (stime). Field 2 may contain any character.
+    /// Reads `stat` in a `/proc` directory.
+    ///
+    /// Source: proc_pid_stat(5); fields 3 (state), 14 (utime) and 15 (stime). Field 2 may contain any
+    /// character.
     fn read(directory: &Path) -> Option<Self> {
         let stat = fs::read(directory.join("stat")).ok()?;
         let after_name = stat.rsplit(|byte| *byte == b')').next()?;
@@ -162,7 +168,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Starts at zero.
+    /// Starts monitoring with an active time of zero.
     pub fn start(observed: Observed) -> Self {
         let (began, cpu) = (Instant::now(), observed.sample().map(|sample| sample.cpu));
         Self { observed, began, sampled: began, cpu, active: Duration::ZERO }
@@ -174,9 +180,9 @@ impl Monitor {
         self.active()
     }
 
-    /// The active time up to the last sample.
+    /// Returns the active time up to the last sample.
     pub fn active(&self) -> Duration {
-        // Several threads together use CPU time faster than the wall clock runs.
+        // Several threads together can use more CPU time than wall-clock time.
         self.active.min(self.sampled.duration_since(self.began))
     }
 
@@ -208,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_monitor_counts_running_and_blocking_but_not_waiting_for_a_processor() {
+    fn monitor_excludes_time_waiting_for_a_cpu() {
         for (case, gap, sample, active) in [
             ("running", 500, Some((500, true)), 500),
             ("starved", 500, Some((20, true)), 20),
@@ -227,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_tell_a_running_thread_from_a_blocked_one() {
+    fn samples_distinguish_running_and_blocked_threads() {
         spin(ms(50));
         let own = Observed::this_thread().sample().unwrap();
         assert!(own.is_runnable && own.cpu >= ms(30) && own.cpu <= thread_cpu_time(), "{:?}", own.cpu);
@@ -241,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopwatch_counts_blocking_only_for_code_that_can_block() {
+    fn stopwatch_counts_blocked_time_only_if_code_can_block() {
         let (_sender, nothing) = mpsc::channel::<()>();
         let mut watches = [false, true].map(Stopwatch::start);
         nothing.recv_timeout(ms(200)).unwrap_err();

@@ -1,17 +1,17 @@
-//! Compiled components: made by a child process with limits, kept under the artifact's digest.
+//! Component compilation in a resource-limited child process, cached by artifact digest.
 //!
-//! wasmtime promises nothing of the time and memory that compiling takes, so it happens where both end
-//! with a process. Large components are compiled by Winch first, which takes a fifth of the time; the
-//! better code of Cranelift follows (`compiled/behind.rs`). What a child hands back is trusted as our own
-//! code is: the folder belongs to this user alone (`compiled/cache.rs`), and each file is compared with a
-//! digest before it is used.
+//! wasmtime does not bound the time or memory of a compilation, so it runs in a process that can be limited
+//! and killed. Large components are first compiled with Winch, which takes a fifth of the time, and later
+//! with Cranelift for faster code (`compiled/tier_up.rs`). The child's output is trusted like weir's own
+//! code: only this user can access the cache directory (`compiled/cache.rs`), and each file is verified
+//! against a checksum before use.
 //!
-//! Code has megabytes, and whoever copies those in weir holds up messages for milliseconds. So the child writes it both where
-//! weir maps it and where it is kept.
+//! Compiled code is megabytes in size, and copying it inside weir would delay messages by milliseconds. The
+//! child therefore writes both the file that weir maps and the cache file.
 
 #![expect(
     unsafe_code,
-    reason = "takes back code that our own compiler child made, and has a timer in that child"
+    reason = "deserializes code from weir's own compiler process, and installs a timer in that process"
 )]
 
 use std::collections::hash_map::DefaultHasher;
@@ -48,39 +48,41 @@ pub(crate) use behind::Behind;
 pub(crate) use cache::{Cache, private_folder};
 use cache::{Cached, Name};
 
-/// Address space of the child. A component of 2.6 MB needed 192 MB.
+/// Address space limit of the child. A 2.6 MB component needed 192 MB.
 const CHILD_MEMORY: u64 = 1 << 30;
 
-/// Processor seconds of the child, which has one thread.
+/// CPU time limit of the child, which is single-threaded.
 const CHILD_CPU_SECONDS: u64 = 60;
 
-/// The active time that a child may use. One that works reaches [`CHILD_CPU_SECONDS`] first, so this ends one that blocks.
+/// Active time limit of the child. A busy child reaches [`CHILD_CPU_SECONDS`] first, so this limit catches a
+/// blocked one.
 const CHILD_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// As above, where nobody waits for it.
+/// Active time limit of a background compilation.
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// The niceness of a child that somebody waits for: a tenth of a busy processor. Under `SCHED_IDLE` others waited longer
-/// (bench `neighbour`): the kernel takes a processor that runs such a thread for a free one, and wakes them there.
+/// Niceness of a child that a caller waits for, which gives it a tenth of a busy CPU. `SCHED_IDLE` delays
+/// other threads more (benchmark `neighbour`), because the kernel treats a CPU that runs such a thread as
+/// idle and wakes them there.
 const CHILD_NICE: i32 = 10;
 
-/// As above, where nobody waits for it: a seventieth.
+/// Niceness of a background compilation, which gives it a seventieth of a busy CPU.
 const BEHIND_NICE: i32 = 19;
 
 /// A child that a caller waits for is restarted at weir's own priority if other work has starved it for this long.
 const STARVED_AFTER: Duration = Duration::from_secs(10);
 
-/// The most compiled code that is taken from a child. A component of 13 MB compiles to three times that.
+/// Maximum size of compiled code. A 13 MB component compiles to three times its size.
 const MAX_COMPILED: u64 = 256 << 20;
 
-/// The most that is read of its answer, which is a sentence.
+/// Maximum size of the child's reply, which is at most an error message.
 const MAX_ANSWER: u64 = 16 << 10;
 
-/// The part of a child that compiles: limits itself before it reads a byte of the component, and writes the code over that.
-/// Answers why the code is not kept, or nothing.
+/// Compiles a component in the child process. Sets resource limits before reading any input, then overwrites
+/// the input with the code. The reply is empty, or the reason why the code could not be cached.
 ///
 /// # Errors
-/// A sentence, when it is no valid component, or none that this compiler can compile.
+/// Returns a message if the component is invalid or this compiler does not support it.
 pub(crate) fn compile(task: Task) -> Result<(), String> {
     child::limit_self(&limits(CHILD_CPU_SECONDS))?;
     give_way_often();
@@ -88,34 +90,36 @@ pub(crate) fn compile(task: Task) -> Result<(), String> {
     let file = io::stdin().as_fd().try_clone_to_owned().map(File::from);
     let file = file
         .and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file))
-        .map_err(|error| format!("the component cannot be read: {error}"))?;
+        .map_err(|error| format!("cannot read the component: {error}"))?;
     let tier = if task == Task::Winch { Tier::Winch } else { Tier::Cranelift };
     let code = code_of(&bytes, tier).map_err(|error| format!("{error:#}"))?;
     if code.len() as u64 > MAX_COMPILED {
-        return Err(format!("its code has {} bytes, at most {MAX_COMPILED} are taken", code.len()));
+        return Err(format!("the compiled code has {} bytes; the limit is {MAX_COMPILED}", code.len()));
     }
-    write_over(file, &code).map_err(|error| format!("its code cannot be written: {error}"))?;
+    write_over(file, &code).map_err(|error| format!("cannot write the compiled code: {error}"))?;
     let not_kept = std::env::var_os(KEEP_AT).and_then(|path| cache::put(path.as_ref(), &code).err());
     child::answer(task, not_kept.map(|error| error.to_string()).unwrap_or_default().as_bytes())
 }
 
-/// Has this process [`give_way`] every [`BETWEEN_TIMED_OFFERS`] until its end: a compiler has no other place to do so. Without it, a
-/// quarter of the messages beside a compiler that has just begun waited for milliseconds.
+/// Installs a timer that calls [`yield_cpu`] every [`YIELD_INTERVAL`] until the process exits, because the
+/// compiler has no yield points. Without it, a quarter of the messages were delayed by milliseconds while a
+/// compilation was starting.
 fn give_way_often() {
     extern "C" fn on_alarm(_: libc::c_int) {
         give_way();
     }
     let every = libc::timeval { tv_sec: 0, tv_usec: BETWEEN_TIMED_OFFERS.subsec_micros().into() };
     let timer = libc::itimerval { it_interval: every, it_value: every };
-    // SAFETY: `give_way` is fit for a signal handler, and nothing else in a compiler's process calls it or uses SIGALRM; calls
-    // that are interrupted go on. `timer` outlives the call, and the one before is not asked for. Neither call fails with these values.
+    // SAFETY: `yield_cpu` is async-signal-safe, and nothing else in the compiler process calls it or uses
+    // SIGALRM. Interrupted system calls are restarted. `timer` outlives the call, and the previous timer
+    // value is not requested. Neither call can fail with these arguments.
     unsafe {
         libc::signal(libc::SIGALRM, on_alarm as *const () as libc::sighandler_t);
         libc::setitimer(libc::ITIMER_REAL, &raw const timer, std::ptr::null_mut());
     }
 }
 
-/// In pieces: a signal waits for the end of a write.
+/// Writes in chunks, because the timer signal is not delivered during a write.
 fn write_code(file: &mut impl Write, code: &[u8]) -> io::Result<()> {
     code.chunks(64 << 10).try_for_each(|piece| file.write_all(piece))
 }
@@ -130,53 +134,53 @@ fn code_of(component: &[u8], tier: Tier) -> wasmtime::Result<Vec<u8>> {
     let engine = Runtime::compiling_engine(tier)?;
     let checked = epochs::with_checks(component, tier);
     checked.and_then(|checked| engine.precompile_component(&checked)).map_err(|error| match tier {
-        // Its error is the one that people read: with offsets into the bytes that they have.
+        // Compile the original for the error message, so that its offsets refer to the user's file.
         Tier::Cranelift => engine.precompile_component(component).err().unwrap_or(error),
         Tier::Winch => error,
     })
 }
 
-/// The limits of a child that may work for so many seconds.
+/// Returns the resource limits for a child with the given CPU time limit.
 fn limits(cpu_seconds: u64) -> [(Resource, u64); 4] {
     let file = MAX_COMPILED + frame::HEADER as u64;
     [(Resource::As, CHILD_MEMORY), (Resource::Cpu, cpu_seconds), (Resource::Core, 0), (Resource::Fsize, file)]
 }
 
-/// Compiles components, or finds them compiled.
+/// Compiles components or loads them from the cache.
 pub(crate) struct Compiler {
     command: ChildCommand,
     cache: Cache,
-    /// Components of this many bytes and more are compiled by Winch first.
+    /// Components of at least this many bytes are compiled with Winch first.
     winch_from: usize,
     pub(crate) counters: Counters,
 }
 
-/// What compiling has cost since the start.
+/// Compilation counters since startup.
 #[derive(Default)]
 pub(crate) struct Counters {
-    /// Children started.
+    /// Number of child processes started.
     pub(crate) compilations: AtomicU64,
-    /// Time that they took by the clock, in microseconds.
+    /// Total wall-clock time of the child processes, in microseconds.
     pub(crate) micros: AtomicU64,
-    /// Components that were found compiled.
+    /// Number of components loaded from the cache.
     pub(crate) found: AtomicU64,
-    /// Files of compiled code that were damaged or foreign.
+    /// Number of corrupt or incompatible cache files.
     pub(crate) damaged: AtomicU64,
 }
 
-/// Why there is no compiled code.
+/// A compilation failure.
 #[derive(Debug, thiserror::Error)]
 enum NotCompiled {
-    /// It is no component, or has what this compiler cannot compile.
-    #[error("it is not a valid component: {0}")]
+    /// The component is invalid or uses a feature that this compiler lacks.
+    #[error("the artifact is not a valid component: {0}")]
     Refused(String),
-    /// It takes more than the limits.
-    #[error("it is too large: compiling it took {0}")]
+    /// The compilation exceeded a resource limit.
+    #[error("the component is too large: compilation took {0}")]
     TooLarge(String),
-    /// Weir is stopping.
-    #[error("compiling it was given up, as weir is stopping")]
+    /// weir is shutting down.
+    #[error("compilation was cancelled because weir is shutting down")]
     GivenUp,
-    /// Anything else.
+    /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
@@ -192,12 +196,12 @@ impl Compiler {
         Self { command, cache, winch_from, counters: Counters::default() }
     }
 
-    /// The best code of these bytes that there is at once, and by whom: what is kept, else Winch's for a
-    /// large component, else Cranelift's. Two at once for the same bytes both compile; one's file replaces
-    /// the other's, which is equal.
+    /// Returns the best code that is available quickly, and its tier: cached code, otherwise Winch code for a
+    /// large component, otherwise Cranelift code. Concurrent calls for the same bytes each compile and write
+    /// identical cache files.
     ///
     /// # Errors
-    /// When the bytes are no valid component, or compiling them takes more than the limits.
+    /// Fails if the component is invalid or its compilation exceeds the limits.
     pub(crate) fn first(
         &self,
         runtime: &Runtime,
@@ -212,10 +216,10 @@ impl Compiler {
         if let Some(winch) = runtime.engine(Tier::Winch).filter(|_| bytes.len() >= self.winch_from) {
             match self.compiled(winch, Task::Winch, bytes, sha256, &Ender::default()) {
                 Ok(component) => return Ok((component, Tier::Winch)),
-                // What takes Winch too long takes Cranelift longer.
+                // Cranelift would need even more resources than Winch.
                 Err(error @ NotCompiled::TooLarge(_)) => return Err(error.into()),
-                // It lacks some of what Cranelift has: garbage collection, tail calls, exceptions.
-                Err(error) => debug!(sha256, %error, "not compiled by Winch; Cranelift is next"),
+                // Winch lacks some Cranelift features: garbage collection, tail calls and exceptions.
+                Err(error) => debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift"),
             }
         }
         let component =
@@ -223,7 +227,8 @@ impl Compiler {
         Ok((component, Tier::Cranelift))
     }
 
-    /// The code of Cranelift, kept or made behind; Winch's, if kept, is let go then.
+    /// Returns Cranelift code from the cache or from a background compilation, and removes the cached Winch
+    /// code.
     fn best(
         &self,
         runtime: &Runtime,
@@ -252,7 +257,7 @@ impl Compiler {
             }
             Err(reason) => {
                 self.counters.damaged.fetch_add(1, Ordering::Relaxed);
-                warn!(sha256, reason, "compiled code is damaged or foreign; compiling again");
+                warn!(sha256, reason, "cached code is corrupt or incompatible; recompiling");
                 None
             }
         }
@@ -275,51 +280,52 @@ impl Compiler {
         self.counters.micros.fetch_add(micros, Ordering::Relaxed);
         let ended = ended?;
         let not_kept = frame::content(task.as_str(), &ended.output)
-            .ok_or_else(|| NotCompiled::Failed("the compiler ended without an answer".to_owned()))?;
+            .ok_or_else(|| NotCompiled::Failed("the compiler process exited without a reply".to_owned()))?;
         if !not_kept.is_empty() {
-            // That costs a compilation later, and no more.
-            warn!(path = %path.display(), error = %String::from_utf8_lossy(not_kept), "compiled code not kept");
+            // The only consequence is another compilation later.
+            warn!(path = %path.display(), error = %String::from_utf8_lossy(not_kept), "failed to cache compiled code");
         }
         self.cache.prune();
         load(engine, Checked::Made(ended.input)).map_err(|error| {
-            NotCompiled::Failed(format!("its compiled code was not taken by the engine: {error:#}"))
+            NotCompiled::Failed(format!("the engine rejected the compiled code: {error:#}"))
         })
     }
 }
 
-/// Code that is known to be ours.
+/// Compiled code that weir itself produced.
 enum Checked {
-    /// What a compiler child of ours has left, which has answered and ended.
+    /// The output of a compiler process that has replied and exited.
     Made(File),
-    /// What such a child has kept.
+    /// A cache file written by a compiler process.
     Kept(Cached),
 }
 
-/// Makes compiled code callable. The engine maps a file, where it would copy bytes into pages that it has to touch one by one.
+/// Loads compiled code into the engine. It is passed as a file, which the engine maps; a byte slice would be
+/// copied page by page.
 fn load(engine: &Engine, code: Checked) -> wasmtime::Result<Component> {
     let file = match code {
         Checked::Made(file) => file,
         Checked::Kept(cached) => cached.code()?,
     };
-    // SAFETY: `Checked` is what a process of our own image wrote to a file without a name before it ended, or
-    // into a folder of this user alone (`cache.rs` checks owner and mode, of the file too), with its
-    // digest compared. `file` is one that nobody else has, so it stays as it is. wasmtime itself checks
-    // version and settings.
-    #[expect(clippy::disallowed_methods, reason = "this is the one place that may")]
+    // SAFETY: `TrustedCode` was written by a process running weir's own executable, either to an anonymous
+    // file before it exited, or to a directory private to this user (`cache.rs` checks the owner and mode of
+    // the directory and the file) and then verified by checksum. No other process has `file`, so it cannot
+    // change. wasmtime checks the version and settings itself.
+    #[expect(clippy::disallowed_methods, reason = "the only place that may deserialize code")]
     unsafe {
         Component::deserialize_file(engine, format!("/proc/self/fd/{}", file.as_raw_fd()))
     }
 }
 
-/// What an engine's code is kept under: changes with its version and settings, and with the processor's
-/// features, with the form of its file, and with the checks that are put into it.
+/// Returns the cache key of an engine. It covers the engine's version and settings, the CPU features, the
+/// file format and the revision of the inserted deadline checks.
 fn key_of(engine: &Engine) -> String {
     let mut hasher = DefaultHasher::new();
     (frame::MAGIC, epochs::REVISION, engine.precompile_compatibility_hash()).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
-/// Starts the compiler, hands it a component, and says where to keep its code.
+/// Runs the compiler process on a component, with the path at which to cache the code.
 fn run(
     command: &ChildCommand,
     task: Task,
@@ -330,9 +336,10 @@ fn run(
     let starved_after = (task != Task::Behind).then_some(STARVED_AFTER);
     let errand =
         Errand { task, input, keep_at: Some(keep_at), timeout, starved_after, max_output: MAX_ANSWER };
-    // A child is as nice as the thread that starts it: so it is from its first instruction, and its start takes milliseconds.
+    // A child inherits the niceness of the thread that spawns it. Lowering the priority here also covers its
+    // startup, which takes milliseconds.
     let nicely = || {
-        // A courtesy: who is nicer already stays so.
+        // Best effort: a thread that already has a lower priority keeps it.
         let _ = setpriority_process(None, if task == Task::Behind { BEHIND_NICE } else { CHILD_NICE });
         child::run(command, &errand, ender)
     };
@@ -345,10 +352,10 @@ fn run(
         End::Starved => child::run(command, &Errand { starved_after: None, ..errand }, ender),
         End::Itself | End::Clock | End::Ender => Ok(ended),
     })
-    .map_err(|error| NotCompiled::Failed(format!("the compiler cannot be run: {error}")))?;
+    .map_err(|error| NotCompiled::Failed(format!("cannot run the compiler process: {error}")))?;
     match (ended.by, ended.status.code()) {
         (End::Clock | End::Starved, _) => Err(NotCompiled::Failed(format!(
-            "the compiler was stuck for longer than {} s",
+            "the compiler process hung for longer than {} s",
             timeout.as_secs()
         ))),
         (End::Ender, _) => Err(NotCompiled::GivenUp),
@@ -360,22 +367,22 @@ fn run(
     }
 }
 
-/// What a child's end without an answer means.
+/// Maps an abnormal exit of the child to an error.
 fn died(status: ExitStatus, complaint: &str) -> NotCompiled {
     const SIGABRT: i32 = 6;
     const SIGKILL: i32 = 9;
     const SIGSEGV: i32 = 11;
     const SIGXCPU: i32 = 24;
     match status.signal() {
-        Some(SIGXCPU) => NotCompiled::TooLarge(format!("more than {CHILD_CPU_SECONDS} s of processor time")),
-        // What cannot be allocated ends in SIGABRT, a stack that cannot grow in SIGSEGV.
+        Some(SIGXCPU) => NotCompiled::TooLarge(format!("more than {CHILD_CPU_SECONDS} s of CPU time")),
+        // A failed allocation causes SIGABRT, and a stack that cannot grow causes SIGSEGV.
         Some(SIGABRT | SIGSEGV) => {
             NotCompiled::TooLarge(format!("more than {} MiB of memory", CHILD_MEMORY >> 20))
         }
         Some(SIGKILL) => NotCompiled::Failed(
-            "the compiler was killed: by somebody, or by a system that has run out of memory".to_owned(),
+            "the compiler process was killed by another process or by the out-of-memory killer".to_owned(),
         ),
-        _ if complaint.trim().is_empty() => NotCompiled::Failed(format!("the compiler ended with {status}")),
-        _ => NotCompiled::Failed(format!("the compiler ended with {status}: {}", sentence(complaint))),
+        _ if complaint.trim().is_empty() => NotCompiled::Failed(format!("the compiler process ended with {status}")),
+        _ => NotCompiled::Failed(format!("the compiler process ended with {status}: {}", sentence(complaint))),
     }
 }

@@ -1,8 +1,8 @@
-//! Components: instances with limits, and calls that end.
+//! WebAssembly component runtime, with resource limits and call deadlines.
 //!
-//! `code.rs` is what instances are made from, `limits.rs` counts what one takes, `imports.rs` is what it may call, `columns.rs` writes the
-//! batch that it judges and `verdicts.rs` reads what it answers. How bytes become a
-//! [`Component`] is in `compiled.rs`. No type of wasmtime leaves this folder and that file.
+//! `code.rs` creates instances, `limits.rs` accounts for their resources, and `imports.rs` defines the host
+//! functions. `columns.rs` encodes a batch and `verdicts.rs` decodes the response. `compiled.rs` turns bytes
+//! into a [`Component`]. No wasmtime type is used outside this directory and that file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,23 +38,23 @@ use code::Linked;
 use imports::State;
 use ticker::{Allowance, Ticker};
 
-/// What `describe` may take: it only gives back a constant.
+/// Time limit for `describe`, which only returns a constant.
 const DESCRIBE_DEADLINE: Duration = Duration::from_secs(1);
 
-/// What `configure` may take at least: it compiles patterns and builds tables.
+/// Minimum time limit for `configure`, which may compile patterns and build tables.
 const CONFIGURE_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Who compiled a component. Code of one runs in no engine of the other.
+/// The compiler that produced a component's code. Each tier's code runs only in its own engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tier {
-    /// In one pass: soon there, slower to run.
+    /// Single-pass compiler: fast compilation, slower code.
     Winch,
-    /// Optimised.
+    /// Optimizing compiler.
     Cranelift,
 }
 
 impl Tier {
-    /// As listings show it.
+    /// Returns the name shown in extension listings.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Winch => "winch",
@@ -63,29 +63,29 @@ impl Tier {
     }
 }
 
-/// The engines of this process and the clock that ends their calls.
+/// The wasmtime engines of this process and the ticker that enforces call deadlines.
 pub(crate) struct Runtime {
-    /// `None` on a machine that Winch knows nothing of.
+    /// `None` on an architecture that Winch does not support.
     winch: Option<Engine>,
     cranelift: Engine,
     ticker: Arc<Ticker>,
 }
 
 impl Runtime {
-    /// Starts the engines and their clock.
+    /// Starts the engines and the ticker.
     pub(crate) fn new() -> Self {
         let winch = Self::compiling_engine(Tier::Winch).ok();
         let cranelift = Self::compiling_engine(Tier::Cranelift)
-            .expect("these settings fit together on every machine that weir is built for");
-        // Each engine has an epoch of its own.
+            .expect("the engine settings are valid on every supported platform");
+        // Each engine has its own epoch.
         let ticker = Arc::new(Ticker::start(winch.iter().chain([&cranelift]).cloned().collect()));
         Self { winch, cranelift, ticker }
     }
 
-    /// An engine whose calls nobody ends: for compiling only.
+    /// Creates an engine without a ticker, which is suitable only for compiling.
     ///
     /// # Errors
-    /// When there is no such compiler for this machine.
+    /// Fails if the compiler does not support this machine.
     pub(crate) fn compiling_engine(tier: Tier) -> wasmtime::Result<Engine> {
         let mut config = Config::new();
         config
@@ -93,19 +93,19 @@ impl Runtime {
                 Tier::Winch => Strategy::Winch,
                 Tier::Cranelift => Strategy::Cranelift,
             })
-            // One core: a component that is built to make compilers suffer is to leave the others alone.
+            // Use one core, so that a component that is expensive to compile cannot occupy the others.
             .parallel_compilation(false)
-            // 109 ns a call instead of 341: no books are kept for tasks that no extension has.
+            // Extensions use no async tasks. Disabling their bookkeeping cuts a call from 341 ns to 109 ns.
             .concurrency_support(false)
             .epoch_interruption(true)
-            // A backtrace names functions of the guest, and stripped guests have none.
+            // A backtrace lists guest function names, which stripped guests lack.
             .wasm_backtrace_max_frames(None)
-            // Only backtraces would read it.
+            // Only backtraces use the address map.
             .generate_address_map(false);
         Engine::new(&config)
     }
 
-    /// The engine that runs what this compiler made, if it knows this machine.
+    /// Returns the engine for `tier`, if that compiler supports this machine.
     pub(crate) fn engine(&self, tier: Tier) -> Option<&Engine> {
         match tier {
             Tier::Winch => self.winch.as_ref(),
@@ -118,13 +118,13 @@ impl Runtime {
     }
 }
 
-/// An opened component: instances are made from it. Shared by all workers.
+/// A loaded component from which instances are created. Shared by all workers.
 pub(crate) struct Extension {
     description: Description,
     code: Arc<Code>,
 }
 
-/// Where the functions of the contract lie in a component.
+/// Export indices of the contract's functions.
 #[derive(Clone)]
 struct Exports {
     describe: ComponentExportIndex,
@@ -134,11 +134,11 @@ struct Exports {
 }
 
 impl Extension {
-    /// Links and describes a component that `tier` compiled.
+    /// Links a component compiled by `tier` and reads its description.
     ///
     /// # Errors
-    /// When it has other exports or imports than the contract, needs more than the limits from the
-    /// start, or breaks when asked to describe itself.
+    /// Fails if its imports or exports do not match the contract, its initial size exceeds the limits, or
+    /// `describe` fails.
     pub(crate) fn open(
         runtime: &Runtime,
         component: &Component,
@@ -153,7 +153,7 @@ impl Extension {
         {
             if description.kinds.contains(&kind) && export.is_none() {
                 return Err(OpenError(format!(
-                    "{} says that it is a {} and exports no {}",
+                    "{} declares itself a {} but does not export {}",
                     description.class,
                     kind_name(kind),
                     if kind == Kind::Filter { imports::FILTER } else { imports::LISTER },
@@ -163,7 +163,7 @@ impl Extension {
         Ok(Self { description, code: Arc::new(Code::new(linked, limits)) })
     }
 
-    /// What its instances are made from.
+    /// Returns the code from which instances are created.
     pub(crate) fn code(&self) -> &Arc<Code> {
         &self.code
     }
@@ -216,12 +216,12 @@ impl Exports {
     }
 }
 
-/// One instance, with all that it holds. Belongs to one worker.
+/// A component instance and its store. Owned by one worker.
 struct Guest {
     store: Store<State>,
     instance: Instance,
-    /// The first break: a trapped instance refuses every later call, and an interrupted one is in no
-    /// state to be trusted.
+    /// The first failure. A trapped instance rejects all later calls, and the state of an interrupted one
+    /// cannot be trusted.
     broken: Option<Broke>,
 }
 
@@ -233,11 +233,11 @@ impl Guest {
     {
         self.instance.get_typed_func(&mut self.store, export).map_err(|error| Broke {
             kind: BrokeKind::BadAnswer,
-            reason: cut(&format!("its function {name} has another type than the contract's: {error:#}")),
+            reason: cut(&format!("the type of the exported function {name} does not match the contract: {error:#}")),
         })
     }
 
-    /// Calls a function, for at most `deadline`.
+    /// Calls a function with the time limit `deadline`.
     #[inline]
     fn call<P, R>(&mut self, function: &TypedFunc<P, R>, params: P, deadline: Duration) -> Result<R, Broke>
     where
@@ -245,7 +245,7 @@ impl Guest {
         R: ComponentNamedList + Lift,
     {
         if let Some(Broke { kind, reason }) = &self.broken {
-            let reason = format!("this instance broke before and must be thrown away: {reason}");
+            let reason = format!("this instance failed earlier and must be discarded: {reason}");
             return Err(Broke { kind: *kind, reason });
         }
         Allowance::begin(&mut self.store, deadline);
@@ -266,31 +266,31 @@ fn kind_name(kind: Kind) -> &'static str {
     }
 }
 
-/// In which way a call broke, and a sentence about it.
+/// Classifies a failed call and builds its error message.
 fn explain(error: &wasmtime::Error, state: &mut State) -> Broke {
     let said = state.last_words();
     let with = |what: String| match &said {
-        Some(said) => format!("{what}; its last words: {said}"),
+        Some(said) => format!("{what}; last error logged: {said}"),
         None => what,
     };
     if state.limiter.refused() {
         let limit = state.limiter.limit();
         return Broke {
             kind: BrokeKind::Memory,
-            reason: with(format!("it wanted more than the {limit} bytes of memory that it may have")),
+            reason: with(format!("the component exceeded its memory limit of {limit} bytes")),
         };
     }
     match error.downcast_ref::<Trap>() {
         Some(Trap::Interrupt) => {
-            Broke { kind: BrokeKind::Deadline, reason: "it took longer than its deadline".into() }
+            Broke { kind: BrokeKind::Deadline, reason: "the call exceeded its deadline".into() }
         }
         Some(Trap::UnreachableCodeReached) => {
-            Broke { kind: BrokeKind::Trap, reason: with("it panicked or gave up".into()) }
+            Broke { kind: BrokeKind::Trap, reason: with("the component panicked or aborted".into()) }
         }
-        // The stack of Rust and C lies in the memory, and runs out of it at its lower end.
+        // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
         Some(trap @ Trap::MemoryOutOfBounds) => Broke {
             kind: BrokeKind::Trap,
-            reason: with(format!("{trap}, perhaps by a recursion that is too deep")),
+            reason: with(format!("{trap}; this may be a stack overflow from deep recursion")),
         },
         Some(trap) => Broke { kind: BrokeKind::Trap, reason: with(trap.to_string()) },
         None => {

@@ -1,48 +1,52 @@
-//! Who has much to do lets others have the processor in between.
+//! Cooperative CPU yielding for long-running work.
 //!
-//! A message passes half a dozen threads on its way, and the system may let each of them wait behind a busy one, however nice that
-//! is, until its next tick some milliseconds later. So whoever goes through a backlog, an artifact, a compilation or a long call of a component gives way by
-//! itself, several times a millisecond; but not to those who are as busy as it is.
+//! A message passes through about six threads. The scheduler can make each of them wait behind a busy thread,
+//! whatever its niceness, until the next tick several milliseconds later. Code that processes a backlog, an
+//! artifact, a compilation or a long component call therefore yields several times per millisecond. It stops
+//! yielding to threads that are equally busy.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use std::{mem, thread};
 
-/// What is read or opened between two offers, in bytes.
+/// Bytes to read or decode between two yields.
 const BETWEEN_OFFERS: usize = 48 << 10;
 
-/// Between two offers of work that is not counted in bytes. On a virtual machine the timer for each takes some 30 µs.
+/// Interval between yields for work that is not measured in bytes. On a virtual machine each timer event
+/// costs about 30 µs.
 pub(crate) const BETWEEN_TIMED_OFFERS: Duration = Duration::from_micros(250);
 
-/// Who keeps the processor for longer, twice in a row, has much to do himself …
+/// Two consecutive yields longer than this indicate that the other thread is busy too.
 const A_MOMENT: Duration = Duration::from_millis(1);
-/// … and is not offered it for so many times as long: the system shares it fairly meanwhile.
+/// Yielding is then suspended for this multiple of the last yield's duration, and the scheduler shares the
+/// CPU fairly.
 const KEPT: u32 = 4;
 
 thread_local! {
-    /// Whether it was long away after its last offer. Once says little: the whole machine may have stood still.
+    /// Whether the last yield was long. A single long yield is inconclusive, because the whole machine may
+    /// have stalled.
     static WAS_LONG_AWAY: Cell<bool> = const { Cell::new(false) };
     static KEEPS_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// For one piece of work on one thread. A small one never gives way.
+/// Yields periodically during one job on one thread. A small job never yields.
 #[derive(Default)]
 pub struct Courtesy {
-    did: Cell<usize>,
+    pending_bytes: Cell<usize>,
 }
 
 impl Courtesy {
-    /// So many bytes are done with.
+    /// Records `bytes` of completed work and yields if enough has accumulated.
     pub fn did(&self, bytes: usize) {
-        self.did.update(|did| did.saturating_add(bytes));
-        if self.did.get() >= BETWEEN_OFFERS {
-            self.did.set(0);
+        self.pending_bytes.update(|pending| pending.saturating_add(bytes));
+        if self.pending_bytes.get() >= BETWEEN_OFFERS {
+            self.pending_bytes.set(0);
             give_way();
         }
     }
 }
 
-/// Bytes piece by piece, giving way before each but the first.
+/// Splits `bytes` into chunks and yields before each chunk except the first.
 pub(crate) fn in_pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_first = true;
     bytes.chunks(BETWEEN_OFFERS).inspect(move |_| {
@@ -52,7 +56,7 @@ pub(crate) fn in_pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Offers the processor to whoever waits for it. Neither allocates, locks nor fails: a signal handler calls it.
+/// Yields the CPU to any waiting thread. A signal handler calls this, so it must not allocate, lock or fail.
 pub fn give_way() {
     offer(Instant::now(), || {
         thread::yield_now();
@@ -60,7 +64,7 @@ pub fn give_way() {
     });
 }
 
-/// `step_aside` says when the thread went on.
+/// Yields unless yielding is suspended. `do_yield` returns the time at which the thread resumed.
 fn offer(now: Instant, step_aside: impl FnOnce() -> Instant) {
     if KEEPS_UNTIL.get() <= Some(now) {
         let back = step_aside();
@@ -76,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_not_offered_again_and_again_to_who_keeps_it() {
+    fn yielding_is_suspended_after_two_long_yields() {
         let (begun, mut offered) = (Instant::now(), Vec::new());
         let at = |millis| begun + Duration::from_millis(millis);
         for (now, away) in [(0, 3), (3, 1), (4, 3), (7, 3), (10, 0), (21, 0), (22, 3), (25, 0)] {

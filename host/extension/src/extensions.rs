@@ -1,16 +1,20 @@
-//! The one door and the one table: artifacts come in by [`Extensions::register`], and whoever calls an
-//! extension finds the one in force here.
+//! Extension registry. Artifacts enter through [`Registry::register`], and callers look up the active version
+//! here.
 //!
-//! Readers take one atomic load and never wait. Whoever changes the table opens, describes and
-//! configures first, under no lock, and only then takes the writer's lock to write the change down and
-//! to swap the table. Two changes of one key that overlap are both made, the later swap last; if what a
-//! change was checked against is gone by then, it is checked again.
+//! A reader needs one atomic load and never blocks. A writer loads, describes and configures the artifact
+//! without a lock, then takes the writer lock to persist the change and swap the table. Concurrent changes to
+//! one key are both applied, and the later swap wins. If the state that a change was validated against has
+//! changed by then, it is validated again.
 //!
-//! In `extensions/`: the nouns (`key`), what is kept (`durable`), what an artifact is held to (`door`), what a
-//! version is (`version`, `configurations`, `schema`, `times`, `totals`), the table of them (`table`), the trial of a
-//! new one (`trial`), the drop folder (`files`), what the configuration file takes them for (`fit`), what judges beside
-//! (`candidate`), and those that change it: `register`, `beside`, `rollback`, `config`, `withdraw`. What RocketMQ groups
-//! register for themselves goes the same way, under keys of their own (`groups`, `reference`).
+//! Submodules:
+//!
+//! - Data: `types`, `table`, `version`, `config_cache`, `schema` and `persistence`.
+//! - Changes: `register`, `candidate_lifecycle`, `rollback`, `config` and `unregister`.
+//! - Checks: `validate` for artifacts, `config_check` for the configuration file, and `trial` for new
+//!   versions.
+//! - Status: `file_status` for the plugin directory, `latency_histogram` and `version_metrics`.
+//! - Shadow mode: `candidate`.
+//! - RocketMQ groups, whose registrations take the same path under their own keys: `groups` and `reference`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -86,72 +90,73 @@ use table::{Entry, LastError, Origin, Record, Registration, State, Table};
 use totals::Totals;
 use version::Version;
 
-/// Where an artifact comes from.
+/// The source of an artifact.
 #[derive(Clone, Debug)]
 pub enum Source {
-    /// A settled file of the drop folder. May be either form.
+    /// A file in the plugin directory that has stopped changing. It can be a native library or a component.
     File(PathBuf),
-    /// Bytes that arrived on a socket (REST, later request 302). Components only.
+    /// An artifact uploaded through the REST API. Only components are accepted.
     Upload {
-        /// The class that the request names; the artifact must declare the same.
+        /// The class named in the request. The artifact must declare the same class.
         class: ClassName,
         /// The artifact.
         bytes: Bytes,
-        /// The CRC32 that the request declares (`X-Weir-Crc32`); checked if given.
+        /// The CRC32 declared in the request (`X-Weir-Crc32`). Verified if present.
         crc32: Option<u32>,
-        /// The SHA-256 that the request declares (`X-Weir-Sha256`), in hex; checked if given.
+        /// The SHA-256 declared in the request (`X-Weir-Sha256`), in hex. Verified if present.
         sha256: Option<String>,
-        /// The configuration of the class from then on, checked with the artifact: both come into force, or
-        /// neither. `None` leaves the one that is set.
+        /// New configuration for the class. It is validated with the artifact, and both are activated or
+        /// neither. `None` keeps the current configuration.
         config: Option<Value>,
-        /// Takes it although it was taken back before.
+        /// Whether to accept the artifact even if it was rolled back before.
         force: bool,
-        /// Who sent it, for the listing: `PUT from 127.0.0.1:41000`.
+        /// The sender, as shown in the extension list: `PUT from 127.0.0.1:41000`.
         from: String,
     },
-    /// What a RocketMQ group registers for itself (request 302): a component, or a [`Reference`].
+    /// A component or [`Reference`] that a RocketMQ group registers for itself (request 302).
     Group {
-        /// For whom.
+        /// The topic and group.
         group: Scope,
-        /// The class that the request names. A component must declare the same; a reference has none of its own.
+        /// The class named in the request. A component must declare the same class; a reference declares
+        /// none.
         class: ClassName,
-        /// The artifact, or the reference's text.
+        /// The artifact, or the text of the reference.
         bytes: Bytes,
-        /// Who sent it.
+        /// The sender.
         from: String,
     },
 }
 
-/// The table of extensions.
+/// The registry of extensions.
 pub struct Extensions {
     table: ArcSwap<Table>,
-    /// Grows after each swap that a caller of an extension could notice.
+    /// Incremented after each swap that can change the result of a lookup.
     generation: AtomicU64,
-    /// Taken by whoever changes the table, never across a call into an extension, and before `listeners`.
+    /// The writer lock. Never held across a call into an extension, and always acquired before `listeners`.
     books: Mutex<Books>,
-    /// `None` for a table of built-ins only.
+    /// `None` if the registry holds only built-ins.
     door: Option<Door>,
     usage: OnceLock<Box<AskUsage>>,
     opened_at: SystemTime,
     listeners: Mutex<Vec<Arc<dyn Fn() + Send + Sync>>>,
-    /// For trials, which end on threads of their own.
+    /// Lets a trial reach the registry from the thread that ends it.
     this: Weak<Self>,
-    /// Versions and configurations that were taken back by themselves.
+    /// Number of versions and configurations that were rolled back automatically.
     taken_back: AtomicU64,
     totals: Totals,
 }
 
-/// What a class is in use as.
+/// How a class is currently used.
 #[derive(Clone, Debug)]
 pub struct Usage {
-    /// What it does there.
+    /// The kind of extension that the class is used as.
     pub kind: Kind,
-    /// The configurations that those who use it bring themselves.
+    /// The configurations that its bindings specify.
     pub configs: Vec<Value>,
 }
 
 impl From<Kind> for Usage {
-    /// With the configuration of the class.
+    /// Creates a usage that relies on the class configuration.
     fn from(kind: Kind) -> Self {
         Self { kind, configs: Vec::new() }
     }
@@ -159,7 +164,7 @@ impl From<Kind> for Usage {
 
 type AskUsage = dyn Fn(&ClassName) -> Option<Usage> + Send + Sync;
 
-/// What artifacts come in through.
+/// Validates, loads and stores artifacts for the registry.
 struct Door {
     options: Options,
     store: Store,
@@ -167,23 +172,25 @@ struct Door {
     loads: Permits,
 }
 
-/// What only writers look at.
+/// Registry state that only writers access.
 #[derive(Default)]
 struct Books {
-    /// The configurations that are set, by the file or by REST, whether the class is there or not.
+    /// Class configurations from the configuration file or the REST API, whether or not the class is
+    /// registered.
     configs: HashMap<ClassName, Arc<Value>>,
     files: Files,
-    /// What files declare that were refused for the sake of others: they are not opened to be refused again.
+    /// Digest and class of files that were rejected because of a conflict, so that they need not be loaded to
+    /// be rejected again.
     conflicting: Files,
-    /// Files that were refused, until they change or go. One for each path of the drop folder.
+    /// Rejected files in the plugin directory, until they change or are deleted.
     refused: BTreeMap<PathBuf, Refused>,
-    /// Since when classes are not registered any more that somebody removed.
+    /// The time at which each explicitly removed class was removed.
     removed: HashMap<ClassName, SystemTime>,
     crashes: Crashes,
 }
 
 impl Extensions {
-    /// A table of built-ins only: no folder, nothing on disk, nothing to register.
+    /// Creates an in-memory registry that holds only built-ins and accepts no registrations.
     pub fn with_builtins(builtins: Vec<Builtin>) -> Arc<Self> {
         let extensions = Self::new(None, Books::default());
         for builtin in builtins {
@@ -192,23 +199,23 @@ impl Extensions {
         extensions
     }
 
-    /// Opens the table, with what was in force when weir last ran. See [`Watcher`](crate::Watcher) for
-    /// the drop folder. What cannot be opened again, or does
-    /// not take its configuration any more, is listed with the reason and cannot be called.
+    /// Opens the registry and restores the extensions that were active when weir last ran. An extension that
+    /// fails to load or now rejects its configuration is listed with the reason and cannot be called. See
+    /// [`Watcher`](crate::Watcher) for the plugin directory.
     ///
     /// # Errors
-    /// When the folder cannot be read or written, or holds what weir did not write.
+    /// Fails if the directory cannot be read or written, or contains data that weir did not write.
     pub fn open(options: Options, builtins: Vec<Builtin>) -> io::Result<Arc<Self>> {
         let loader = Arc::new(Loader::new(options.loader())?);
         Self::open_with(options, builtins, loader)
     }
 
-    /// As [`open`](Self::open), on a copy of what is kept in `original`, which is only read and may belong to a
-    /// weir that runs: for finding out what a start would find. The copy is made in the folder of `options`,
-    /// which is to be empty and to be removed afterwards.
+    /// Like [`open`](Self::open), but on a copy of `original`, to find out what a startup would load.
+    /// `original` is only read and may belong to a running weir. The copy is made in the directory of
+    /// `options`, which must be empty and which the caller removes afterwards.
     ///
     /// # Errors
-    /// When `original` cannot be read, or the copy not made.
+    /// Fails if `original` cannot be read or the copy cannot be written.
     pub fn open_copy(options: Options, builtins: Vec<Builtin>, original: &Path) -> io::Result<Arc<Self>> {
         Store::copy(original, &options.folder)?;
         Self::open(options, builtins)
@@ -253,10 +260,10 @@ impl Extensions {
         })
     }
 
-    /// Puts a built-in into the table, in place of the one of that class.
+    /// Adds a built-in, replacing any extension of the same class.
     ///
     /// # Panics
-    /// When its schema is no JSON Schema: that is a mistake in weir.
+    /// Panics if its schema is not a valid JSON Schema, which is a bug in weir.
     pub fn put_builtin(&self, builtin: Builtin) {
         let version = Version::new(Arc::new(builtin), "", None)
             .expect("a built-in declares a kind and a valid JSON Schema");
@@ -287,7 +294,7 @@ impl Extensions {
         self.swap(books, |table| table.put(entry));
     }
 
-    /// Takes a built-in out of the table; gives back whether it was there. Calls in flight end on it.
+    /// Removes a built-in and returns whether it was present. Calls in flight finish on it.
     pub fn remove_builtin(&self, class: &ClassName) -> bool {
         let key = Key::installed(class.clone());
         let books = self.books.lock();
@@ -298,11 +305,12 @@ impl Extensions {
         there
     }
 
-    /// The extension of that class, ready to make instances, with this configuration or (if `None`) the
-    /// one registered for the class. Costs one atomic load and a look-up once it has been asked for.
+    /// Returns the active version of `class` with `config`, or with the class configuration if `config` is
+    /// `None`. After the first call this costs one atomic load and a map lookup.
     ///
     /// # Errors
-    /// When it cannot be called: delivery pauses then, unless the policy says otherwise.
+    /// Fails if the extension cannot be called. Delivery then pauses, unless the failure policy specifies
+    /// otherwise.
     pub fn configured(
         &self,
         class: &ClassName,
@@ -313,28 +321,28 @@ impl Extensions {
         entry.configured(kind, config)
     }
 
-    /// Why [`configured`](Self::configured) would not give it, as far as that is known without a call into
-    /// the extension: for those who only ask.
+    /// Checks whether [`configured`](Self::configured) would fail, as far as is known without calling the
+    /// extension. Intended for status queries.
     ///
     /// # Errors
-    /// When it cannot be called.
+    /// Fails if the extension cannot be called.
     pub fn standing(&self, class: &ClassName, kind: Kind, config: Option<&Value>) -> Result<(), Unavailable> {
         self.standing_of(&Key::installed(class.clone()), kind, config)
     }
 
-    /// As [`standing`](Self::standing), of what may be a group's own.
+    /// Like [`check_available`](Self::check_available), for a key that may belong to a group.
     ///
     /// # Errors
-    /// When it cannot be called.
+    /// Fails if the extension cannot be called.
     pub fn standing_of(&self, key: &Key, kind: Kind, config: Option<&Value>) -> Result<(), Unavailable> {
         let entry = self.entry_of(key).ok_or_else(|| Unavailable::Missing { class: key.class.clone() })?;
         entry.standing(kind, config)
     }
 
-    /// As [`configured`](Self::configured), with the trial of the version while it is on trial.
+    /// Like [`configured`](Self::configured), but also returns the trial if one is running.
     ///
     /// # Errors
-    /// When it cannot be called.
+    /// Fails if the extension cannot be called.
     pub fn on_trial(
         &self,
         class: &ClassName,
@@ -344,10 +352,10 @@ impl Extensions {
         self.on_trial_of(&Key::installed(class.clone()), kind, config)
     }
 
-    /// As [`on_trial`](Self::on_trial), of what may be a group's own.
+    /// Like [`configured_with_trial`](Self::configured_with_trial), for a key that may belong to a group.
     ///
     /// # Errors
-    /// When it cannot be called.
+    /// Fails if the extension cannot be called.
     pub fn on_trial_of(
         &self,
         key: &Key,
@@ -358,27 +366,29 @@ impl Extensions {
         Ok((entry.configured(kind, config)?, entry.trial(kind, config)))
     }
 
-    /// A number that grows whenever an answer of [`configured`](Self::configured) may have changed. One
-    /// atomic load: ask before you look up, and look up again when it has grown.
+    /// Returns a counter that increases whenever the result of [`configured`](Self::configured) may have
+    /// changed. It costs one atomic load. Read it before a lookup, and repeat the lookup when it has
+    /// increased.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Has `listener` called after each change of [`generation`](Self::generation), on the thread that
-    /// made the change: it is to wake somebody, not to work.
+    /// Registers a listener for changes of [`generation`](Self::generation). It runs on the thread that made
+    /// the change, so it should only wake another task.
     pub fn on_change(&self, listener: impl Fn() + Send + Sync + 'static) {
         self.listeners.lock().push(Arc::new(listener));
     }
 
-    /// Tells the table how to find out what a class is in use as. Asked at registrations and removals;
-    /// to be set once, before any. A second one is not taken.
+    /// Sets the callback that reports how a class is used. Registrations and removals call it, so set it once
+    /// before any of them. A second callback is ignored.
     pub fn set_usage(&self, usage: impl Fn(&ClassName) -> Option<Usage> + Send + Sync + 'static) {
         if self.usage.set(Box::new(usage)).is_err() {
-            error!("the usage of classes was told twice; the first stands");
+            error!("the class usage callback was set twice; keeping the first");
         }
     }
 
-    /// Everything registered, by class name. Files that were refused are in [`refused`](Self::refused).
+    /// Returns all registered extensions, sorted by class name. See [`rejected_files`](Self::rejected_files)
+    /// for rejected files.
     pub fn list(&self) -> Vec<ExtensionInfo> {
         let table = self.table.load();
         let mut list: Vec<_> = table.entries.values().map(|entry| self.info_of(entry)).collect();
@@ -386,7 +396,7 @@ impl Extensions {
         list
     }
 
-    /// One entry of [`list`](Self::list).
+    /// Returns the [`list`](Self::list) entry of an installed class.
     pub fn info(&self, class: &ClassName) -> Option<ExtensionInfo> {
         self.entry(class).map(|entry| self.info_of(&entry))
     }
@@ -418,13 +428,13 @@ impl Extensions {
         info
     }
 
-    /// What every version has done since the start, whatever artifact brought it and whether it is in force
-    /// still: counters that do not fall. The last 32 versions of each class are remembered.
+    /// Returns monotonic counters since startup for each version, summed over its artifacts, whether or not
+    /// it is still active. The last 32 versions of each class are retained.
     pub fn totals(&self) -> Vec<VersionTotals> {
         self.totals.all()
     }
 
-    /// What opening artifacts has cost since the start, and how many native libraries are open.
+    /// Returns the artifact loading metrics since startup, including the number of loaded native libraries.
     pub fn figures(&self) -> LoaderFigures {
         self.door.as_ref().map(|door| door.opener.figures()).unwrap_or_default()
     }
@@ -442,12 +452,12 @@ impl Extensions {
         self.usage.get().and_then(|usage| usage(class)).map(|usage| usage.kind).or_else(referred_to)
     }
 
-    /// The configurations that those who use a class bring themselves.
+    /// Returns the configurations that the bindings of a class specify.
     fn configs_in_use(&self, class: &ClassName) -> Vec<Value> {
         self.usage.get().and_then(|usage| usage(class)).map_or_else(Vec::new, |usage| usage.configs)
     }
 
-    /// Swaps in a changed copy of the table, gives the writer's lock back and tells the listeners.
+    /// Swaps in a modified copy of the table, releases the writer lock and notifies the listeners.
     fn swap(&self, books: MutexGuard<'_, Books>, change: impl FnOnce(&mut Table)) {
         self.edit(&books, change);
         self.generation.fetch_add(1, Ordering::Release);
@@ -456,14 +466,15 @@ impl Extensions {
         listeners.iter().for_each(|listener| listener());
     }
 
-    /// Swaps in a changed copy of the table that answers no look-up differently.
+    /// Swaps in a modified copy of the table without notification. The change must not affect any lookup.
     fn edit(&self, _: &MutexGuard<'_, Books>, change: impl FnOnce(&mut Table)) {
         let mut table = Table::clone(&self.table.load());
         change(&mut table);
         self.table.store(Arc::new(table));
     }
 
-    /// [`swap`](Self::swap)s, then deletes those of `artifacts` that no registration names any more.
+    /// Like [`swap`](Self::swap), and also deletes those `artifacts` that no registration references any
+    /// more.
     fn swap_and_sweep(
         &self,
         door: &Door,
@@ -479,7 +490,8 @@ impl Extensions {
         self.swap(books, |_| {});
     }
 
-    /// Notes a refusal, of this file if it was one, at the entry of a key, if there is one.
+    /// Records a rejection as the last error of the entry for `key`, if there is one. `file` is the rejected
+    /// file, if any.
     fn note_error(&self, books: &MutexGuard<'_, Books>, key: &Key, reason: &str, file: Option<PathBuf>) {
         if let Some(entry) = self.entry_of(key) {
             let mut entry = Entry::clone(&entry);
@@ -488,7 +500,7 @@ impl Extensions {
         }
     }
 
-    /// Opens again what was in force when weir last ran.
+    /// Restores a registration that was active when weir last ran.
     fn put_back(&self, registration: Registration) {
         let key = registration.key.clone();
         let class = key.class.clone();
@@ -514,33 +526,33 @@ impl Extensions {
         let Record { checksums, version, .. } = &entry.registration.in_force;
         match entry.state() {
             State::InForce => {
-                info!(class = %key, version, sha256 = checksums.sha256, "extension in force again");
+                info!(class = %key, version, sha256 = checksums.sha256, "extension restored and active");
             }
-            // As before the stop; bindings may bring configurations of their own.
+            // This was also the state before shutdown. Bindings may supply their own configurations.
             state @ (State::Unconfigured(_) | State::PerBinding(_)) => {
-                info!(class = %key, version, %state, "extension opened again");
+                info!(class = %key, version, %state, "extension restored without a class configuration");
             }
-            state => error!(class = %key, version, %state, "extension not in force after the start"),
+            state => error!(class = %key, version, %state, "extension is inactive after startup"),
         }
         let books = self.books.lock();
         if self.entry_of(&key).is_some_and(|entry| entry.is_built_in()) {
-            error!(%class, "an extension of this name is built into weir now; the registered one is not used");
+            error!(%class, "a built-in extension now has this class name; ignoring the registered extension");
             return;
         }
         self.swap(books, |table| table.put(entry));
     }
 
-    /// Opens a version again that is kept on disk.
+    /// Loads a stored version from disk.
     fn reopen(&self, key: &Key, record: &Record) -> Result<Arc<Version>, String> {
         let class = &key.class;
-        let door = self.door.as_ref().expect("registrations are read through a door");
+        let door = self.door.as_ref().expect("a registry with stored registrations has a loader");
         let Record { checksums, form, origin, .. } = record;
         let bytes = door
             .store
             .artifact(&checksums.sha256)
-            .map_err(|error| format!("its artifact {} cannot be read: {error}", checksums.sha256))?;
+            .map_err(|error| format!("cannot read the stored artifact {}: {error}", checksums.sha256))?;
         if Checksums::of(&bytes) != *checksums {
-            return Err(format!("its artifact {} is damaged: the digest differs", checksums.sha256));
+            return Err(format!("the stored artifact {} is corrupt: its digest does not match", checksums.sha256));
         }
         let version =
             door.open(&bytes, checksums, *form, origin, Some(class)).map_err(|error| error.to_string())?;
@@ -548,12 +560,12 @@ impl Extensions {
             self.enroll(key, &version);
             Ok(Arc::new(version))
         } else {
-            Err(format!("it declares class {} now", version.description().class))
+            Err(format!("the stored artifact now declares class {}", version.description().class))
         }
     }
 }
 
-/// What an extension is given when nobody has configured it.
+/// Returns the configuration of an unconfigured extension.
 fn no_config() -> Value {
     json!({})
 }

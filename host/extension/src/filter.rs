@@ -1,29 +1,29 @@
-//! The trait of everything that judges messages, and what a judgement can be.
+//! The message filter trait, verdicts and call failures.
 
 use std::time::Duration;
 
 use crate::message::Messages;
 
-/// What a filter says of one message.
+/// A filter's decision about one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may be delivered.
+    /// Deliver the message.
     Accept,
-    /// It is acknowledged for this subscription, for good.
+    /// Filter the message out: it is permanently acknowledged for this subscription.
     Reject,
-    /// It is to be judged again after this delay.
+    /// Evaluate the message again after this delay.
     Reschedule(Delay),
-    /// The filter returned an error for this message: it *broke*, it did not say no.
+    /// The filter returned an error for this message. This is a failure, not a reject.
     Broke,
 }
 
-/// A delay in whole milliseconds, as the contract has it: at most 49 days. A verdict with it has eight
-/// bytes where a `Duration` would make it sixteen, and there is one for every message.
+/// A delay in whole milliseconds, as in the contract, of at most 49 days. It keeps the per-message
+/// [`Verdict`] at eight bytes, where a `Duration` would need sixteen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delay(u32);
 
 impl Delay {
-    /// So many milliseconds.
+    /// Creates a delay of `millis` milliseconds.
     pub const fn from_millis(millis: u32) -> Self {
         Self(millis)
     }
@@ -35,16 +35,16 @@ impl From<Delay> for Duration {
     }
 }
 
-/// Judges batches of messages. An instance belongs to one worker; it is never called by two at once.
+/// Evaluates batches of messages. An instance belongs to one worker and is never called concurrently.
 ///
-/// Implemented by native libraries, components and built-in filters alike.
+/// Implemented by native libraries, components and built-in filters.
 pub trait MessageFilter: Send {
-    /// Judges the messages `rows` (indices into `messages`, ascending) and appends one verdict for each
-    /// to `verdicts`, in that order.
+    /// Evaluates `rows` (ascending indices into `messages`) and appends one verdict per row to `verdicts`, in
+    /// order.
     ///
     /// # Errors
-    /// When the call broke as a whole: nothing is known of any message then, `verdicts` is as it was,
-    /// and the instance must be thrown away.
+    /// Fails if the whole call failed. No message then has a verdict, `verdicts` is unchanged, and the
+    /// instance must be discarded.
     fn judge(
         &mut self,
         messages: &Messages<'_>,
@@ -53,35 +53,35 @@ pub trait MessageFilter: Send {
     ) -> Result<(), Broke>;
 }
 
-/// An extension did not answer. Never to be read as a reject or as an empty listing.
+/// A failed call into an extension. It must never be treated as a reject or as an empty listing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {reason}")]
 pub struct Broke {
-    /// In which way.
+    /// The kind of failure.
     pub kind: BrokeKind,
-    /// One sentence for a person.
+    /// A one-line message for the operator.
     pub reason: String,
 }
 
-/// The ways in which an extension breaks; each is counted by itself.
+/// The kind of a call failure. Each kind is counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum BrokeKind {
-    /// It returned an error.
+    /// The extension returned an error.
     Error,
-    /// A component trapped: a panic, `unreachable`, an import that it may not call.
+    /// A component trapped because of a panic, `unreachable`, or a forbidden import.
     Trap,
     /// A native library panicked.
     Panic,
-    /// It took longer than its deadline.
+    /// The call exceeded its deadline.
     Deadline,
-    /// It wanted more memory, tables or handles than it may have.
+    /// The extension exceeded its limit on memory, tables or handles.
     Memory,
-    /// Its answer was malformed, or larger than allowed.
+    /// The response was malformed or too large.
     BadAnswer,
 }
 
 impl BrokeKind {
-    /// The word that stands in metrics and statistics.
+    /// Returns the label used in metrics and statistics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Error => "error",

@@ -1,21 +1,21 @@
-//! Bytes that are to arrive whole, or not at all: what children answer, and compiled code in files.
+//! Checksummed frames for child process replies and cached code.
 //!
-//! A frame is [`MAGIC`], the content's length as u64, the XXH3-128 of label and content, the content. So
-//! neither a line printed by a library nor a torn file is taken for content, nor what was meant for
-//! another place: the label is not in the frame, whoever reads it knows it. That is against accidents: who may write
-//! a frame could compute any digest, and is kept out by the owner and mode of its folder.
+//! A frame consists of [`MAGIC`], the content length as a u64, the XXH3-128 of label and content, and the
+//! content. The label is not stored, so the reader must know it. This detects stray output from a library,
+//! torn files, and content intended for another purpose. It guards only against accidents: an attacker with
+//! write access could compute the checksum, and is kept out by the directory's owner and mode.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128_with_seed};
 
-/// What a frame begins with.
+/// The first bytes of every frame.
 pub(crate) const MAGIC: &[u8; 12] = b"weir-frame2\n";
 
-/// What a frame has before its content.
+/// Size of the frame header, in bytes.
 pub(crate) const HEADER: usize = MAGIC.len() + 8 + 16;
 
-/// The header of a frame.
+/// Returns the frame header for `content`.
 pub(crate) fn header(label: &str, content: &[u8]) -> Vec<u8> {
     header_of(content.len(), digest(label, content))
 }
@@ -24,10 +24,10 @@ fn header_of(length: usize, digest: [u8; 16]) -> Vec<u8> {
     [&MAGIC[..], &(length as u64).to_le_bytes(), &digest].concat()
 }
 
-/// Copies the content of what is one frame and nothing else, piece by piece.
+/// Streams the content of an input that consists of exactly one frame.
 ///
 /// # Errors
-/// When it has another label or is damaged: what was copied is worth nothing then.
+/// Fails if the frame is corrupt or has another label. The copied data must then be discarded.
 pub(crate) fn copy_content(label: &str, frame: impl Read, to: &mut impl Write) -> io::Result<()> {
     let (mut frame, mut header) = (BufReader::with_capacity(128 << 10, frame), [0; HEADER]);
     frame.read_exact(&mut header)?;
@@ -40,11 +40,11 @@ pub(crate) fn copy_content(label: &str, frame: impl Read, to: &mut impl Write) -
         frame.consume(taken);
     }
     let is_whole = header_of(length, digest.digest128().to_le_bytes()) == header;
-    if is_whole { Ok(()) } else { Err(io::Error::other("its digest differs")) }
+    if is_whole { Ok(()) } else { Err(io::Error::other("checksum mismatch")) }
 }
 
-/// The content of a frame, wherever the frame begins; `None` if there is none with this label or it is
-/// damaged.
+/// Finds a frame anywhere in `bytes` and returns its content. Returns `None` if there is no intact frame with
+/// this label.
 pub(crate) fn content<'a>(label: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
     let mut rest = bytes;
     loop {
@@ -72,19 +72,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_found_behind_noise_and_only_whole() {
+    fn finds_only_intact_frames_among_other_output() {
         let framed = [header("a", b"code"), b"code".to_vec()].concat();
         assert_eq!(content("a", &framed), Some(&b"code"[..]));
-        assert_eq!(content("b", &framed), None, "it was meant for another place");
+        assert_eq!(content("b", &framed), None, "the label differs");
         let noisy = [b"running 1 test\n", &MAGIC[..], &framed[..], b"ok\n"].concat();
         assert_eq!(content("a", &noisy), Some(&b"code"[..]));
         for end in 0..framed.len() {
-            assert_eq!(content("a", &framed[..end]), None, "cut at {end}");
+            assert_eq!(content("a", &framed[..end]), None, "truncated at {end}");
         }
         for at in 0..framed.len() {
             let mut damaged = framed.clone();
             damaged[at] ^= 1;
-            assert_eq!(content("a", &damaged), None, "damaged at {at}");
+            assert_eq!(content("a", &damaged), None, "corrupted at {at}");
         }
     }
 }

@@ -1,13 +1,12 @@
-//! Extensions: user code that decides which topics a client may see and which messages a
-//! subscription gets.
+//! Extension host. Extensions are user code that decides which topics a client sees and which messages a
+//! subscription receives.
 //!
-//! This room loads artifacts, keeps the table of what is in force, and calls it. It leaves to others
-//! what a verdict means for a subscription (`weir-filter`), which topics there are (`weir-listing`)
-//! and how bytes arrive (`weir`).
+//! This crate loads artifacts, maintains the registry of active extensions, and calls them. Other crates
+//! apply verdicts to subscriptions (`weir-filter`), track topics (`weir-listing`) and receive uploads
+//! (`weir`).
 //!
-//! Reading order: the nouns ([`names`], [`message`]), the two traits ([`filter`], [`lister`]), the one
-//! door and its table ([`extensions`]), what is dropped into a folder ([`watch`]), what is built in
-//! ([`builtin`]).
+//! Reading order: the data types ([`names`], [`message`]), the two traits ([`filter`], [`lister`]), the
+//! registry ([`registry`]), the plugin directory watcher ([`watch`]) and built-in extensions ([`builtin`]).
 
 mod artifact;
 pub mod builtin;

@@ -1,5 +1,5 @@
-//! The trait of everything that answers which topics a client may see. It works on sets, so that an
-//! answer over ten million topics copies no name.
+//! The topic lister trait, which decides which topics a client sees. It operates on sets, so a listing over
+//! ten million topics copies no names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,78 +19,78 @@ pub enum Mode {
     Persistent,
     /// `non-persistent://` only.
     NonPersistent,
-    /// Both.
+    /// Both domains.
     All,
 }
 
-/// What a lister is asked.
+/// The input of a lister call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 pub struct ListRequest {
-    /// The namespace whose topics are asked for.
+    /// The namespace to list.
     pub namespace: NamespaceName,
-    /// The domains asked for.
+    /// The domains to list.
     pub mode: Mode,
-    /// What the client says of itself, in the order of the keys; may be empty.
+    /// The client's properties, sorted by key. May be empty.
     pub properties: BTreeMap<String, String>,
 }
 
-/// Answers listings. An instance belongs to one worker of the listers' pool.
+/// Answers listing requests. An instance belongs to one worker of the lister pool.
 pub trait TopicLister: Send {
-    /// The set of topics that this client may see; a valid answer may be empty.
+    /// Returns the set of topics that the client may see, which may be empty.
     ///
-    /// All sets of one answer come from one snapshot (`topics`). Names are made, and system topics,
-    /// foreign and malformed names dropped, by the caller.
+    /// All sets in one call come from the snapshot `topics`. The caller expands the result to names and drops
+    /// system topics, names from other namespaces and malformed names.
     ///
     /// # Errors
-    /// When the lister broke or returned an error: the client gets an error, never a list.
+    /// Fails if the call fails or the lister returns an error. The client then gets an error, never a list.
     fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke>;
 }
 
-/// One snapshot of a namespace's topics: what sets can be made of. Base topics are the unit; partitions
-/// follow when names are made.
+/// A snapshot of a namespace's topics, from which sets are built. Sets contain base topics; partitions are
+/// added when a set is expanded to names.
 pub trait Topics: Send + Sync {
-    /// All topics of the request's namespace and mode.
+    /// Returns all topics of the requested namespace and mode.
     fn all(&self) -> TopicSet;
 
-    /// Those that have this property with this value.
+    /// Returns the topics whose property `key` equals `value`.
     fn with_property(&self, key: &str, value: &str) -> TopicSet;
 
-    /// Those whose whole base name, without its domain, matches a regular expression. A domain in the
-    /// pattern is dropped, as Pulsar does.
+    /// Returns the topics whose entire base name, without the domain, matches a regular expression. As in
+    /// Pulsar, a domain in the pattern is ignored.
     ///
     /// # Errors
-    /// When the pattern cannot be compiled: the sentence says why.
+    /// Returns a message if the pattern does not compile.
     fn matching(&self, pattern: &str) -> Result<TopicSet, String>;
 
-    /// A set of names of the lister's own; such as are topics of the snapshot become members of it.
+    /// Builds a set from names that the lister supplies. Names found in the snapshot are stored as ranks.
     ///
     /// # Errors
-    /// When there are more names, or longer ones, than a lister may return.
+    /// Fails if the number or length of the names exceeds the limits for a lister.
     fn named(&self, names: &[&str]) -> Result<TopicSet, String>;
 
-    /// The full base names of a set, in order: at most `limit` from the `start`th on.
+    /// Returns up to `limit` full base names of a set, in order, starting at index `start`.
     fn names(&self, of: &TopicSet, start: usize, limit: usize) -> Vec<String>;
 }
 
-/// A set of topics of one snapshot: ranks in its sorted names, and names that it does not know.
+/// A set of topics, held as ranks in a snapshot's sorted names plus names that are not in the snapshot.
 ///
-/// Cloning costs a reference count. Both parts are kept apart, so that set operations on the first stay
-/// a few microseconds at ten million topics.
+/// Cloning only increments reference counts. The two parts are separate so that operations on ranks take a
+/// few microseconds even with ten million topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicSet {
     /// Ranks in the snapshot's sorted base names.
     pub ranks: Arc<RoaringBitmap>,
-    /// Names from elsewhere.
+    /// Names that are not in the snapshot.
     pub names: Arc<BTreeSet<String>>,
 }
 
 impl TopicSet {
-    /// The members of the snapshot with these ranks.
+    /// Creates a set from snapshot ranks.
     pub fn of_ranks(ranks: RoaringBitmap) -> Self {
         Self { ranks: Arc::new(ranks), names: Arc::default() }
     }
 
-    /// Topics in both sets.
+    /// Returns the intersection of the two sets.
     #[must_use]
     pub fn intersect(&self, other: &Self) -> Self {
         Self {
@@ -99,7 +99,7 @@ impl TopicSet {
         }
     }
 
-    /// Topics in either set.
+    /// Returns the union of the two sets.
     #[must_use]
     pub fn unite(&self, other: &Self) -> Self {
         Self {
@@ -108,7 +108,7 @@ impl TopicSet {
         }
     }
 
-    /// Topics in this set and not in the other.
+    /// Returns the topics that are in this set but not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         Self {
@@ -117,7 +117,7 @@ impl TopicSet {
         }
     }
 
-    /// Whether there is no topic in it.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.ranks.is_empty() && self.names.is_empty()
     }

@@ -1,11 +1,12 @@
-//! Messages as filters see them: for each message a row, for each field that some filter reads a cell.
+//! Batch view of messages for filters: a row per message and a column per field that some filter reads.
 //!
-//! A view is built once a batch and is shared by every filter of a chain. Its cells borrow from the entry they
-//! were read from, in the form in which native libraries take them (see `native.rs`); where only components
-//! judge, properties are copied at once into the form in which those take them (`component/columns.rs`).
+//! A view is built once per batch and shared by all filters of a chain. Its cells borrow from the stored
+//! entries, in the layout that native libraries use (`native.rs`). If all filters are components, properties
+//! are copied directly into the component layout instead (`component/columns.rs`).
 //!
-//! `wanted.rs` finds properties, `offer.rs` tells of the way to a consumer, `column.rs` holds cells, `mapping.rs` finds a
-//! filter's columns, `shared.rs` keeps what one subscription has found for the others.
+//! `projection.rs` extracts properties, `delivery_context.rs` adds subscription and consumer fields, and
+//! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted
+//! columns between subscriptions.
 
 use std::sync::Arc;
 
@@ -27,13 +28,13 @@ pub use offer::Offer;
 pub use shared::{Rows, SharedView};
 use wanted::Wanted;
 
-/// A field of a message that a filter may read.
+/// A message field that a filter can read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
-    /// A property that the producer set, by its name. Text.
+    /// A message property, by name. Text.
     Property(Arc<str>),
-    /// A property that is read as a whole number, by its name. i64; missing if its text is none: digits, with
-    /// a sign if need be.
+    /// A message property parsed as an integer, by name. i64; missing unless the text is digits with an
+    /// optional sign.
     Number(Arc<str>),
     /// The partition key. Text; missing if the message has none.
     Key,
@@ -43,28 +44,29 @@ pub enum Field {
     Topic,
     /// The producer's name. Text.
     Producer,
-    /// When the producer published it, in milliseconds since 1970. i64.
+    /// The publish time, in milliseconds since the Unix epoch. i64.
     PublishTime,
-    /// The event time that the producer set, in milliseconds since 1970. i64; missing if it set none.
+    /// The event time, in milliseconds since the Unix epoch. i64; missing if the producer did not set it.
     EventTime,
     /// The producer's sequence id. i64.
     SequenceId,
-    /// The name of the subscription that it is judged for. Text.
+    /// The name of the subscription for which the message is evaluated. Text.
     Subscription,
-    /// A property of that subscription, by its name. Text.
+    /// A property of that subscription, by name. Text.
     SubscriptionProperty(Arc<str>),
-    /// The name of the consumer that it is offered to. Text; missing where there is none.
+    /// The name of the target consumer. Text; missing if there is none.
     Consumer,
-    /// A property that this consumer has told of itself, by its name. Text.
+    /// A property of that consumer, by name. Text.
     ConsumerProperty(Arc<str>),
-    /// How often a consumer has had it and asked for it again. i64.
+    /// The number of times that a consumer requested redelivery. i64.
     RedeliveryCount,
-    /// What the producer sent, decompressed. Bytes.
+    /// The decompressed payload. Bytes.
     Payload,
 }
 
 impl std::fmt::Display for Field {
-    /// `property delay`, `number delay`, `consumer property region`, or the name that extensions know it by.
+    /// Formats as `property delay`, `number delay`, `consumer property region`, or the field's name in the
+    /// contract.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self, Self::NAMED.iter().find(|(_, field)| field == self)) {
             (Self::Property(name), _) => write!(f, "property {name}"),
@@ -77,7 +79,7 @@ impl std::fmt::Display for Field {
 }
 
 impl Field {
-    /// The fields that are not properties, by the names that extensions know them by. Payloads are the last.
+    /// The non-property fields and their names in the contract. The payload must be last.
     pub const NAMED: [(&'static str, Self); 11] = [
         ("key", Self::Key),
         ("ordering-key", Self::OrderingKey),
@@ -92,33 +94,34 @@ impl Field {
         ("payload", Self::Payload),
     ];
 
-    /// Their names, for people.
+    /// Returns the display names of `fields`.
     pub(crate) fn names(fields: &[Self]) -> Vec<String> {
         fields.iter().map(Self::to_string).collect()
     }
 
-    /// Whether it is about the one time that a message is offered, and to whom: what is said of it then does not stand
-    /// for the next time.
+    /// Returns whether the field depends on the delivery attempt. A verdict based on it is not valid for the
+    /// next attempt.
     pub fn is_of_offer(&self) -> bool {
         self.is_of_consumer() || *self == Self::RedeliveryCount
     }
 
-    /// Whether an [`Offer`] holds it, and no message.
+    /// Returns whether the field comes from the [`DeliveryContext`] and not from the message.
     fn is_in_offer(&self) -> bool {
         self.is_of_offer() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
     }
 
-    /// Whether it is read from a stored entry: it is the same for whoever is offered that, and differs between entries.
+    /// Returns whether the field is read from the stored entry, and so is the same for all subscriptions but
+    /// varies between entries.
     fn is_in_entry(&self) -> bool {
         !self.is_in_offer() && *self != Self::Topic
     }
 
-    /// Whether it is about the consumer that a message is offered to.
+    /// Returns whether the field describes the target consumer.
     pub fn is_of_consumer(&self) -> bool {
         matches!(self, Self::Consumer | Self::ConsumerProperty(_))
     }
 
-    /// What its cells hold.
+    /// Returns the type of the field's cells.
     pub(crate) fn kind(&self) -> CellKind {
         match self {
             Self::Property(_)
@@ -138,13 +141,13 @@ impl Field {
         }
     }
 
-    /// Where its column is remembered; `None` for what has a name instead.
+    /// Returns the field's index in [`NAMED`](Self::NAMED), or `None` for a property.
     fn place(&self) -> Option<usize> {
         Self::NAMED.iter().position(|(_, field)| field == self)
     }
 }
 
-/// What the cells of a column hold.
+/// The type of a column's cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CellKind {
     Bytes,
@@ -165,34 +168,35 @@ pub enum Cell<'a> {
     Number(i64),
 }
 
-/// A batch of messages: the rows that one call judges.
+/// A batch of messages for one filter call.
 ///
-/// `fields` are the cells' meanings, in order. Rows are appended by a protocol's decoder, which offers
-/// everything it finds; what no filter reads is dropped there and then.
+/// `fields` defines the columns. A protocol decoder appends rows and supplies every field it finds. Fields
+/// that no filter reads are dropped immediately.
 ///
-/// Memory: 16 bytes a cell, twice that while it grows, and a reference count for each payload if payloads
-/// are read. A property that is [copied](Messages::for_components): 4 bytes and its value, or 8 for a number.
+/// A cell takes 16 bytes, or twice that while the column grows, and each payload holds a reference count if
+/// payloads are read. A [copied](Messages::for_components) property takes 4 bytes plus its value, or 8 bytes
+/// as a number.
 pub struct Messages<'a> {
     fields: Arc<[Field]>,
     rows: usize,
-    /// One a field. Those of properties may have fewer cells than there are rows.
+    /// One column per field. A property column may have fewer cells than there are rows.
     columns: Vec<Column<'a>>,
-    /// One a row if payloads are read, else empty.
+    /// One payload per row if payloads are read, otherwise empty.
     payloads: Vec<Option<Bytes>>,
-    /// Boxed, since a batch is moved each time it is recycled.
+    /// Boxed, because a batch is moved each time it is recycled.
     wanted: Box<Wanted>,
 }
 
-/// The properties of one message, as a protocol's decoder has them. Their names are unique: so the contract has
-/// it, and so one comparison finds a property that lies where the last message had it.
+/// A protocol decoder's view of one message's properties. The contract requires unique names, so a single
+/// comparison finds a property that is at the same index as in the previous message.
 pub trait Properties<'a> {
-    /// How many they are.
+    /// Returns the number of properties.
     fn count(&self) -> usize;
 
-    /// The name of one, as UTF-8; `None` if there are fewer.
+    /// Returns the UTF-8 name of the property at `index`, or `None` if that is out of range.
     fn name(&self, nth: usize) -> Option<&[u8]>;
 
-    /// The value of one that has a name.
+    /// Returns the value of the property at `index`, which must be in range.
     fn value(&self, nth: usize) -> &'a str;
 }
 
@@ -213,20 +217,19 @@ impl<'a> Properties<'a> for &[(&str, &'a str)] {
     }
 }
 
-/// The row that is being filled. Cells not set are missing.
+/// The row being filled. Cells that are not set are missing.
 pub struct Row<'m, 'a> {
     messages: &'m mut Messages<'a>,
 }
 
 impl<'a> Messages<'a> {
-    /// No rows yet, with these fields as columns, whose cells borrow. A field named twice is filled once,
-    /// where it stands first.
+    /// Creates an empty batch with borrowed cells. If a field occurs twice, only its first column is filled.
     pub fn new(fields: Arc<[Field]>) -> Self {
         Self::with(fields, |_| Column::Slots(Vec::new()))
     }
 
-    /// As [`new`](Self::new), for filters of which each is a component: properties are copied as they come,
-    /// which saves each of them doing so. Others read such a batch too, at some cost.
+    /// Like [`new`](Self::new), for a chain in which all filters are components. Properties are copied once
+    /// on arrival instead of once per filter. Other filters can read such a batch at some extra cost.
     pub fn for_components(fields: Arc<[Field]>) -> Self {
         Self::with(fields, |field| match field {
             Field::Property(_) => Column::Texts(Texts::default()),
@@ -241,8 +244,7 @@ impl<'a> Messages<'a> {
         Self { fields, rows: 0, columns, payloads: Vec::new(), wanted }
     }
 
-    /// No rows again, for another batch with the same fields: keeps the memory, and what was learned of
-    /// the order of properties.
+    /// Clears the batch for reuse with the same fields. Retains its memory and the learned property order.
     pub fn recycle<'b>(self) -> Messages<'b> {
         let Self { fields, columns, mut payloads, wanted, .. } = self;
         payloads.clear();
@@ -250,27 +252,27 @@ impl<'a> Messages<'a> {
         Messages { fields, rows: 0, columns, payloads, wanted }
     }
 
-    /// The fields that rows hold, in the order of their cells.
+    /// Returns the fields in column order.
     pub fn fields(&self) -> &Arc<[Field]> {
         &self.fields
     }
 
-    /// The number of messages.
+    /// Returns the number of messages.
     pub fn len(&self) -> usize {
         self.rows
     }
 
-    /// Whether there is no message.
+    /// Returns whether the batch is empty.
     pub fn is_empty(&self) -> bool {
         self.rows == 0
     }
 
-    /// Appends `n` rows whose cells are all missing; gives back the number of the first.
+    /// Appends `n` rows of missing cells and returns the index of the first.
     #[inline]
     pub fn append(&mut self, n: usize) -> usize {
         let first = self.rows;
         self.rows += n;
-        // Cells of properties come when they are offered.
+        // Property columns grow only when they are filled.
         for column in &self.wanted.whole {
             self.columns[usize::from(*column)].extend_to(self.rows);
         }
@@ -280,32 +282,32 @@ impl<'a> Messages<'a> {
         first
     }
 
-    /// Appends a row whose cells are all missing, to be filled.
+    /// Appends a row of missing cells and returns it for filling.
     pub fn row(&mut self) -> Row<'_, 'a> {
         self.append(1);
         Row { messages: self }
     }
 
-    /// Offers a text field for all rows from `first` on: what they share and their entry does not know,
-    /// as their topic's name.
+    /// Sets a text field to the same value in all rows from `first` on. Use it for values that are not in the
+    /// entry, such as the topic name.
     pub fn fill_text(&mut self, field: &Field, first: usize, value: &'a str) {
-        debug_assert_eq!(field.kind(), CellKind::Text, "{field:?} is of another kind");
+        debug_assert_eq!(field.kind(), CellKind::Text, "{field:?} has a different cell kind");
         if let Some(slots) = self.named(field) {
             slots[first..].fill(Slot::text(value));
         }
     }
 
-    /// Offers a text field for all rows from `first` on, one by one.
+    /// Sets a text field in the rows from `first` on, one value per row.
     pub fn fill_texts(&mut self, field: &Field, first: usize, values: impl Iterator<Item = Option<&'a str>>) {
         self.fill(field, CellKind::Text, first, values.map(|value| value.map(Slot::text)));
     }
 
-    /// Offers numbers, as [`fill_texts`](Self::fill_texts) does texts.
+    /// Like [`fill_texts`](Self::fill_texts), for a number field.
     pub fn fill_numbers(&mut self, field: &Field, first: usize, values: impl Iterator<Item = Option<i64>>) {
         self.fill(field, CellKind::Number, first, values.map(|value| value.map(Slot::number)));
     }
 
-    /// Offers bytes, as [`fill_texts`](Self::fill_texts) does texts.
+    /// Like [`fill_texts`](Self::fill_texts), for a bytes field.
     pub fn fill_bytes(
         &mut self,
         field: &Field,
@@ -315,7 +317,8 @@ impl<'a> Messages<'a> {
         self.fill(field, CellKind::Bytes, first, values.map(|value| value.map(Slot::bytes)));
     }
 
-    /// Offers the payloads of all rows from `first` on; kept by reference count when some filter reads them.
+    /// Sets the payloads of the rows from `first` on. They are retained by reference count if a filter reads
+    /// them.
     pub fn fill_payloads(&mut self, first: usize, values: impl Iterator<Item = Bytes>) {
         if self.reads_payload() {
             self.payloads[first..].iter_mut().zip(values).for_each(|(payload, value)| *payload = Some(value));
@@ -329,17 +332,16 @@ impl<'a> Messages<'a> {
         first: usize,
         values: impl Iterator<Item = Option<Slot<'a>>>,
     ) {
-        debug_assert_eq!(field.kind(), kind, "{field:?} is of another kind");
+        debug_assert_eq!(field.kind(), kind, "{field:?} has a different cell kind");
         if let Some(slots) = self.named(field) {
             let cells = slots[first..].iter_mut().zip(values);
             cells.for_each(|(cell, value)| *cell = value.unwrap_or(Slot::MISSING));
         }
     }
 
-    /// Offers the properties of all rows from `first` on, a list for each row; what they had of properties is
-    /// forgotten.
+    /// Sets the properties of the rows from `first` on, one list per row, replacing any earlier values.
     #[inline(always)]
-    #[expect(clippy::needless_pass_by_value, reason = "an iterator, as the others that fill take")]
+    #[expect(clippy::needless_pass_by_value, reason = "takes an iterator by value, like the other fill methods")]
     pub fn fill_properties<P: Properties<'a>>(
         &mut self,
         first: usize,
@@ -355,8 +357,8 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The same for a protocol in which a property is soon found by its name, and a list of all costs more: `get` finds one in
-    /// the text of a message.
+    /// Like [`fill_properties`](Self::fill_properties), for a protocol in which a lookup by name is cheaper
+    /// than listing all properties. `get` finds a property in a message's text.
     pub fn look_up_properties(
         &mut self,
         first: usize,
@@ -374,10 +376,10 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The cell of one message in one column.
+    /// Returns the cell at a row and column.
     ///
     /// # Panics
-    /// When there is no such row or column.
+    /// Panics if the row or column is out of range.
     pub fn cell(&self, row: u32, column: usize) -> Cell<'_> {
         assert!(column < self.fields.len(), "column {column} of {}", self.fields.len());
         assert!((row as usize) < self.rows, "row {row} of {}", self.rows);
@@ -387,7 +389,7 @@ impl<'a> Messages<'a> {
         self.columns[column].cell(row as usize)
     }
 
-    /// The text of one message in one column, as [`cell`](Self::cell) gives it: `None` for what is no text, or not there.
+    /// Returns the text at a row and column, or `None` if the [`cell`](Self::cell) is missing or is not text.
     #[inline]
     pub fn text(&self, row: u32, column: usize) -> Option<&str> {
         match self.columns.get(column)?.cell(row as usize) {
@@ -396,25 +398,25 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// The cells of one field, payloads apart: see [`payload`](Self::payload).
+    /// Returns the cells of a field. For payloads, see [`payload`](Self::payload).
     #[inline]
     pub(crate) fn column(&self, column: usize) -> &Column<'a> {
         &self.columns[column]
     }
 
-    /// The payload of one message, if payloads are read and it was given one.
+    /// Returns a message's payload, if payloads are read and it has one.
     pub(crate) fn payload(&self, row: u32) -> Option<&Bytes> {
         self.payloads.get(row as usize)?.as_ref()
     }
 
-    /// Whether any property of messages is wanted.
+    /// Returns whether any message property is read.
     #[inline]
     pub fn reads_properties(&self) -> bool {
         !self.wanted.properties.is_empty()
     }
 
-    /// Whether anything is read of messages but their properties and what an [`Offer`] has. If not, the rest need not be
-    /// looked for.
+    /// Returns whether any field is read other than properties and those of the [`DeliveryContext`]. If not,
+    /// the decoder can skip the other fields.
     #[inline]
     pub fn reads_more_than_properties(&self) -> bool {
         self.wanted.reads_more
@@ -424,7 +426,7 @@ impl<'a> Messages<'a> {
         self.wanted.named[Field::NAMED.len() - 1].is_some()
     }
 
-    /// The cells of a field that is no property of the message, if it is read.
+    /// Returns the cells of a field that is not a message property, if it is read.
     fn named(&mut self, field: &Field) -> Option<&mut [Slot<'a>]> {
         let column = self.wanted.column(field)?;
         match &mut self.columns[usize::from(column)] {
@@ -435,35 +437,35 @@ impl<'a> Messages<'a> {
 }
 
 impl<'a> Row<'_, 'a> {
-    /// Offers a property; the last one of a name stands, as in Pulsar's clients.
+    /// Sets a property. As in Pulsar's clients, the last value for a name wins.
     #[inline]
     pub fn property(&mut self, name: &str, value: &'a str) {
         let Messages { wanted, columns, rows, .. } = self.messages;
         if !wanted.may_want(name) {
             return;
         }
-        // As text and as a number, it may be.
-        for property in wanted.properties.iter().filter(|wanted| wanted.is_called(name.as_bytes())) {
+        // A property can have two columns: as text and as a number.
+        for property in wanted.properties.iter().filter(|property| property.is_called(name.as_bytes())) {
             columns[usize::from(property.column)].set_last(*rows - 1, value, property.as_number);
         }
     }
 
-    /// Offers a text field ([`Field::Key`], [`Field::Topic`], [`Field::Producer`]).
+    /// Sets a text field ([`Field::Key`], [`Field::Topic`], [`Field::Producer`]).
     pub fn text(&mut self, field: &Field, value: &'a str) {
         self.set(field, CellKind::Text, Slot::text(value));
     }
 
-    /// Offers a number ([`Field::PublishTime`], [`Field::EventTime`], [`Field::SequenceId`]).
+    /// Sets a number field ([`Field::PublishTime`], [`Field::EventTime`], [`Field::SequenceId`]).
     pub fn number(&mut self, field: &Field, value: i64) {
         self.set(field, CellKind::Number, Slot::number(value));
     }
 
-    /// Offers bytes ([`Field::OrderingKey`]).
+    /// Sets a bytes field ([`Field::OrderingKey`]).
     pub fn bytes(&mut self, field: &Field, value: &'a [u8]) {
         self.set(field, CellKind::Bytes, Slot::bytes(value));
     }
 
-    /// Offers the payload; kept by reference count when some filter reads it.
+    /// Sets the payload. It is retained by reference count if a filter reads it.
     pub fn payload(&mut self, value: &Bytes) {
         if let Some(payload) = self.messages.payloads.last_mut() {
             *payload = Some(value.clone());
@@ -471,7 +473,7 @@ impl<'a> Row<'_, 'a> {
     }
 
     fn set(&mut self, field: &Field, kind: CellKind, value: Slot<'a>) {
-        debug_assert_eq!(field.kind(), kind, "{field:?} is of another kind");
+        debug_assert_eq!(field.kind(), kind, "{field:?} has a different cell kind");
         if let Some(cell) = self.messages.named(field).and_then(<[_]>::last_mut) {
             *cell = value;
         }

@@ -1,19 +1,19 @@
-//! Names of namespaces and topics, as every room below the protocols spells them.
+//! Namespace and topic names, as used by all crates below the protocol layer.
 //!
-//! A name is checked once, here, and is valid wherever it is held. Neither percent-encoding nor any
-//! other spelling is undone: what a client wrote is what listings, cursors and statistics show.
+//! A name is validated once, on construction. It is neither percent-decoded nor otherwise normalized:
+//! listings, cursors and statistics show it as the client wrote it.
 
 use std::fmt;
 use std::sync::Arc;
 
 mod system;
 
-/// Longest name that is taken, in bytes, counted over the whole spelling.
+/// Maximum length of a full name, in bytes.
 ///
-/// Names are keys of the store and lie in every listing; Pulsar itself sets no bound.
+/// Names are storage keys and appear in every listing. Pulsar itself sets no limit.
 pub const MAX_NAME_BYTES: usize = 4096;
 
-/// Whether a topic's messages are kept on disk. The first word of a topic's full name.
+/// Whether a topic's messages are stored on disk. This is the scheme of a full topic name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Domain {
     /// `persistent://…`
@@ -23,7 +23,7 @@ pub enum Domain {
 }
 
 impl Domain {
-    /// The word before `://`.
+    /// Returns the scheme before `://`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Persistent => "persistent",
@@ -32,7 +32,7 @@ impl Domain {
     }
 }
 
-/// `tenant/namespace`.
+/// A namespace name: `tenant/namespace`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamespaceName(Arc<str>);
 
@@ -43,17 +43,17 @@ pub struct NamespaceName(Arc<str>);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
-/// Why a text is not the name of a topic or namespace.
+/// An invalid topic or namespace name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid {what} name: {reason}")]
 pub struct NameError {
     /// `"topic"`, `"namespace"` or `"tenant"`.
     pub what: &'static str,
-    /// The text that was refused, cut to 200 characters.
+    /// The invalid text, truncated to 200 characters.
     pub text: String,
-    /// What is wrong with it and what would be right.
+    /// The cause and the expected form.
     pub reason: String,
-    /// Whether the cause is [`MAX_NAME_BYTES`]. Protocols report that with a code of its own.
+    /// Whether the name exceeds [`MAX_NAME_BYTES`]. Protocols report this with a separate error code.
     pub is_too_long: bool,
 }
 
@@ -71,12 +71,12 @@ impl NameError {
 const PARTITION: &str = "-partition-";
 
 impl NamespaceName {
-    /// Checks `tenant/namespace`: two parts of `[-=:.\w]+` each, as Pulsar's `NamedEntity` allows.
+    /// Validates `tenant/namespace`. Each part must match `[-=:.\w]+`, as in Pulsar's `NamedEntity`.
     ///
     /// # Errors
-    /// When there are not two parts, or a part is empty or has another character.
+    /// Fails if there are not exactly two parts, or a part is empty or contains another character.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        // First, because the other errors quote parts of the text.
+        // Check the length first, because the other errors quote parts of the text.
         if text.len() > MAX_NAME_BYTES {
             return Err(NameError::too_long("namespace", text));
         }
@@ -93,31 +93,31 @@ impl NamespaceName {
         Ok(Self(text.into()))
     }
 
-    /// The part before the slash.
+    /// Returns the part before the slash.
     pub fn tenant(&self) -> &str {
-        self.0.split_once('/').expect("checked when made").0
+        self.0.split_once('/').expect("validated on construction").0
     }
 
-    /// The part after the slash.
+    /// Returns the part after the slash.
     pub fn local(&self) -> &str {
-        self.0.split_once('/').expect("checked when made").1
+        self.0.split_once('/').expect("validated on construction").1
     }
 
-    /// `tenant/namespace`.
+    /// Returns the name as `tenant/namespace`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl TopicName {
-    /// Checks and completes a topic's name.
+    /// Validates a topic name and expands short forms.
     ///
     /// # Errors
-    /// When the domain is neither `persistent` nor `non-persistent`, when tenant or namespace are not
-    /// [names of their own](NamespaceName::new), or when the local part is empty, holds a control
-    /// character, or is too long.
+    /// Fails if the domain is neither `persistent` nor `non-persistent`, the tenant or namespace is
+    /// [invalid](NamespaceName::new), or the local name is empty, contains a control character or is too
+    /// long.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        // First, because the other errors quote parts of the text.
+        // Check the length first, because the other errors quote parts of the text.
         if text.len() > MAX_NAME_BYTES {
             return Err(NameError::too_long("topic", text));
         }
@@ -127,7 +127,7 @@ impl TopicName {
         } else if let Some(rest) = text.strip_prefix("non-persistent://") {
             (Domain::NonPersistent, rest)
         } else if let Some((other, _)) = text.split_once("://") {
-            return refuse(format!("its domain is {other:?}, expected persistent or non-persistent"));
+            return refuse(format!("the domain is {other:?}; expected persistent or non-persistent"));
         } else {
             (Domain::Persistent, text)
         };
@@ -136,7 +136,7 @@ impl TopicName {
         let (tenant, namespace, local) = match (parts.next(), parts.next(), parts.next()) {
             (Some(local), None, None) if !has_domain => ("public", "default", local),
             (Some(tenant), Some(namespace), Some(local)) => (tenant, namespace, local),
-            _ => return refuse("expected persistent://tenant/namespace/topic, or a bare topic".into()),
+            _ => return refuse("expected persistent://tenant/namespace/topic or a short topic name".into()),
         };
         if let Some(reason) = bad_part(tenant).or_else(|| bad_part(namespace)) {
             return refuse(reason);
@@ -145,10 +145,10 @@ impl TopicName {
             return refuse("the part after the namespace is empty".into());
         }
         if is_dots(local) {
-            return refuse(format!("a topic named {local:?} cannot be reached by its URL"));
+            return refuse(format!("a topic named {local:?} cannot be addressed by a URL"));
         }
         if let Some(c) = local.chars().find(|c| c.is_control()) {
-            return refuse(format!("it holds the control character {c:?}"));
+            return refuse(format!("the name contains the control character {c:?}"));
         }
         let full: Arc<str> = match has_domain {
             true => text.into(),
@@ -160,43 +160,43 @@ impl TopicName {
         Ok(Self(full))
     }
 
-    /// The full name, with its domain.
+    /// Returns the full name, including the domain.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The word before `://`.
+    /// Returns the domain.
     pub fn domain(&self) -> Domain {
         if self.0.starts_with("persistent://") { Domain::Persistent } else { Domain::NonPersistent }
     }
 
-    /// The name without its domain: `tenant/namespace/local`. This is what patterns are matched with.
+    /// Returns `tenant/namespace/local`, the form that patterns are matched against.
     pub fn without_domain(&self) -> &str {
         &self.0[self.domain().as_str().len() + "://".len()..]
     }
 
-    /// The namespace it lies in.
+    /// Returns the topic's namespace.
     pub fn namespace(&self) -> NamespaceName {
         let rest = self.without_domain();
-        let end = rest.match_indices('/').nth(1).expect("checked when made").0;
+        let end = rest.match_indices('/').nth(1).expect("validated on construction").0;
         NamespaceName(rest[..end].into())
     }
 
-    /// Whether it lies in that namespace.
+    /// Returns whether the topic is in `namespace`.
     pub fn is_in(&self, namespace: &NamespaceName) -> bool {
         self.without_domain().strip_prefix(namespace.as_str()).is_some_and(|rest| rest.starts_with('/'))
     }
 
-    /// The part after the namespace.
+    /// Returns the part after the namespace.
     pub fn local(&self) -> &str {
         let rest = self.without_domain();
-        &rest[rest.match_indices('/').nth(1).expect("checked when made").0 + 1..]
+        &rest[rest.match_indices('/').nth(1).expect("validated on construction").0 + 1..]
     }
 
-    /// The index of the partition that this name names, if it names one.
+    /// Returns the partition index if this is the name of a partition.
     ///
-    /// As in Pulsar: the last `-partition-` followed by a whole number (of 31 bits, as Java's) without
-    /// sign or leading zeros. A name that is nothing else is a name of its own.
+    /// As in Pulsar, the name must end in `-partition-` and a non-negative Java `int` without sign or leading
+    /// zeros. A local name that consists of only this suffix is not a partition.
     pub fn partition(&self) -> Option<u32> {
         let local = self.local();
         let (before, digits) = local.split_at(local.trim_end_matches(|c: char| c.is_ascii_digit()).len());
@@ -206,37 +206,38 @@ impl TopicName {
         u32::try_from(index).ok()
     }
 
-    /// The name of the partitioned topic that this is a partition of, else itself.
+    /// Returns the name of the partitioned topic if this is a partition, otherwise this name.
     #[must_use]
     pub fn base(&self) -> Self {
         match self.partition() {
-            Some(_) => Self(self.0.rsplit_once(PARTITION).expect("it has a partition").0.into()),
+            Some(_) => Self(self.0.rsplit_once(PARTITION).expect("the name has a partition suffix").0.into()),
             None => self.clone(),
         }
     }
 
-    /// The name of one partition of this topic.
+    /// Returns the name of partition `index` of this topic.
     #[must_use]
     pub fn with_partition(&self, index: u32) -> Self {
         Self(format!("{}{PARTITION}{index}", self.0).into())
     }
 }
 
-/// What is wrong with one part of a namespace, or with a tenant.
+/// Returns the reason why a tenant or namespace part is invalid, if it is.
 fn bad_part(part: &str) -> Option<String> {
     if part.is_empty() {
-        return Some("a part of it is empty".into());
+        return Some("the tenant or namespace is empty".into());
     }
-    // Pulsar takes them, but HTTP clients and proxies resolve them away: nobody could ever delete it.
+    // Pulsar accepts dot segments, but HTTP clients and proxies normalize them away, so the resource could
+    // never be deleted.
     if is_dots(part) {
         return Some(format!("{part:?} cannot be part of a URL"));
     }
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '=' | ':' | '.' | '_');
     let bad = part.chars().find(|c| !good(*c))?;
-    Some(format!("{part:?} holds {bad:?}; letters, digits and -=:._ are allowed"))
+    Some(format!("{part:?} contains {bad:?}; only letters, digits and -=:._ are allowed"))
 }
 
-/// What a URL means as "here" and "one up", encoded or not.
+/// Returns whether `part` is a URL dot segment, which is resolved even when percent-encoded.
 fn is_dots(part: &str) -> bool {
     matches!(part, "." | "..")
 }
@@ -245,7 +246,7 @@ fn cut(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
-macro_rules! spelled {
+macro_rules! impl_string_traits {
     ($name:ident) => {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -269,8 +270,8 @@ macro_rules! spelled {
         }
     };
 }
-spelled!(NamespaceName);
-spelled!(TopicName);
+impl_string_traits!(NamespaceName);
+impl_string_traits!(TopicName);
 
 #[cfg(test)]
 mod tests {
@@ -289,13 +290,13 @@ mod tests {
     }
 
     #[test]
-    fn short_names_are_completed() {
+    fn short_names_are_expanded() {
         check("t", "persistent://public/default/t", "persistent://public/default/t", None);
         check("a/b/t", "persistent://a/b/t", "persistent://a/b/t", None);
     }
 
     #[test]
-    fn partitions_are_told_from_names_that_look_like_them() {
+    fn only_canonical_suffixes_are_partitions() {
         let full = |local: &str| format!("persistent://a/b/{local}");
         check(&full("x-partition-12"), &full("x-partition-12"), &full("x"), Some(12));
         for odd in [
@@ -313,21 +314,21 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_kept_as_it_was_spelled() {
+    fn names_are_not_normalized() {
         for local in ["a:b", "a b", "100%25", "a+b", "grüße", "a/b/c"] {
             assert_eq!(TopicName::new(&format!("persistent://a/b/{local}")).unwrap().local(), local);
         }
     }
 
     #[test]
-    fn bad_names_say_what_is_wrong() {
+    fn invalid_names_report_the_cause() {
         refused("xx://a/b/c", "domain is \"xx\"");
         refused("persistent://a/b", "expected persistent://tenant/namespace/topic");
-        refused("persistent://a b/c/d", "holds ' '");
+        refused("persistent://a b/c/d", "contains ' '");
         refused("persistent://a/b/", "is empty");
         refused("persistent://a/b/x\ny", "control character");
         refused("persistent://../b/c", "\"..\" cannot be part of a URL");
-        refused("persistent://a/b/..", "cannot be reached by its URL");
+        refused("persistent://a/b/..", "cannot be addressed by a URL");
         refused("", "is empty");
         refused(&"x".repeat(5000), "longer than");
     }

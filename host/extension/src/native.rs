@@ -1,10 +1,12 @@
-//! Native libraries: opened for good, called through the frozen contract of their minor.
+//! Native library extensions. They are never unloaded, and are called through the frozen ABI of their minor
+//! contract version.
 //!
-//! What runs here is trusted: a library's constructors run as it is opened, whatever its type says, and
-//! nothing ends a loop of its code. The edge is guarded all the same: `abi_stable` compares both sides'
-//! types before a function is called, and the SDK catches panics on the library's side.
+//! Native code is trusted: a library's constructors run when it is loaded, regardless of its types, and a
+//! loop in it cannot be interrupted. The boundary is still guarded: `abi_stable` compares the types of both
+//! sides before any call, and the SDK catches panics inside the library.
 //!
-//! `library.rs` opens them, and `rehearsal.rs` has a child do so first, and take each configuration first. No type of abi_stable leaves this file and its folder.
+//! `library.rs` loads libraries. `probe.rs` tests each library and each configuration in a child process
+//! first. No `abi_stable` type is used outside this module.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,28 +35,28 @@ use library::Library;
 use rehearsal::Rehearsals;
 pub(crate) use rehearsal::{is_crash, rehearse, rehearse_configuration};
 
-/// Who libraries are in their log lines, by the context that each was given. Grows with the libraries.
+/// Log identity of each library, indexed by the context value passed to it. Grows by one entry per load.
 static LOGGED_AS: RwLock<Vec<Speaker>> = RwLock::new(Vec::new());
 
-/// What libraries write to. Levels as in `wit/weir.wit`.
+/// The log callback for libraries. The levels are those of `wit/weir.wit`.
 extern "C" fn log(context: u64, level: u8, text: RStr<'_>) {
     let speaker = usize::try_from(context).ok().and_then(|at| LOGGED_AS.read().get(at).cloned());
     said::log(&speaker.unwrap_or_else(Speaker::unknown), level, text.as_str());
 }
 
-/// An opened library that has described itself.
+/// A loaded library and its description.
 pub(crate) struct Extension {
     description: Description,
     library: Library,
-    /// Has children take its configurations first. `None` in a child.
+    /// Tests configurations in a child process. `None` inside a child.
     rehearsals: Option<Rehearsals>,
 }
 
 impl Extension {
-    /// Starts a library and asks it what it is.
+    /// Starts a library and reads its description.
     ///
     /// # Errors
-    /// When its description is not what the contract asks for.
+    /// Fails if the description violates the contract.
     pub(crate) fn open(library: Library) -> Result<Self, OpenError> {
         let context = {
             let mut names = LOGGED_AS.write();
@@ -64,11 +66,11 @@ impl Extension {
         (library.start)(Host { context: context as u64, log });
         let description = Description::parse((library.describe)().as_str())?;
         LOGGED_AS.write()[context] = Speaker::new(description.class.as_str(), &description.version);
-        debug!(class = %description.class, contract = library.version, "native library described");
+        debug!(class = %description.class, contract = library.version, "read the description of a native library");
         Ok(Self { description, library, rehearsals: None })
     }
 
-    /// Makes an instance with this configuration, and gives back what it says that it reads.
+    /// Creates an instance with `config` and returns its declared field list.
     fn reads(&self, config: &str) -> Result<String, Broke> {
         if !self.description.kinds.contains(&Kind::Filter) {
             return self.lister(config).map(|_| "[]".to_owned());
@@ -95,7 +97,7 @@ impl Loaded for Extension {
         if fields_of(filter.reads().as_str())? != **fields {
             return Err(Broke {
                 kind: BrokeKind::BadAnswer,
-                reason: "it reads other fields than it did with this configuration before".into(),
+                reason: "the filter declared different fields than it did earlier for the same configuration".into(),
             });
         }
         Ok(Box::new(NativeFilter {
@@ -125,11 +127,11 @@ struct NativeFilter {
     filter: FilterBox,
     fields: Arc<[Field]>,
     mapping: Option<Mapping>,
-    /// Memory for the columns of a batch.
+    /// Reused allocation for the columns of a batch.
     columns: Vec<RSlice<'static, Slot<'static>>>,
-    /// Room for what the library answers, as long as the longest batch so far.
+    /// Buffer for the library's response, sized for the largest batch so far.
     words: Vec<u64>,
-    /// After a panic its state is in pieces.
+    /// Set after a panic, which may have left the instance in an inconsistent state.
     broken: Option<Broke>,
 }
 
@@ -141,7 +143,7 @@ impl MessageFilter for NativeFilter {
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), Broke> {
         if let Some(Broke { kind, reason }) = &self.broken {
-            let reason = format!("this instance broke before and must be thrown away: {reason}");
+            let reason = format!("this instance failed earlier and must be discarded: {reason}");
             return Err(Broke { kind: *kind, reason });
         }
         if rows.is_empty() {
@@ -175,7 +177,7 @@ impl MessageFilter for NativeFilter {
     }
 }
 
-/// A column that can be taken as it is: it borrows, and has a cell for each message.
+/// Returns a column that can be passed without copying: it is borrowed and has a cell for every message.
 #[inline]
 fn borrowed<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Option<&'m [Slot<'m>]> {
     match column.map(|column| messages.column(column)) {
@@ -184,7 +186,7 @@ fn borrowed<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Option<&'m
     }
 }
 
-/// As above; or a copy of one that cannot: which was copied for components, ends early, or is not there.
+/// Like [`borrowed`], but copies a column that is in the component layout, short or absent.
 fn borrowed_or_made<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Cow<'m, [Slot<'m>]> {
     if let Some(slots) = borrowed(messages, column) {
         return Cow::Borrowed(slots);
@@ -198,14 +200,15 @@ fn borrowed_or_made<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Co
     (0..messages.len()).map(slot).collect()
 }
 
-/// The memory of a list of columns, for those of another batch.
+/// Clears a column list and reuses its allocation for another batch.
 fn reused<'b>(mut columns: Vec<RSlice<'_, Slot<'_>>>) -> Vec<RSlice<'b, Slot<'b>>> {
     columns.clear();
-    // Collecting a vector into one of another lifetime reuses its memory.
+    // Collecting in place reuses the allocation with a different lifetime.
     columns.into_iter().map(|_| RSlice::EMPTY).collect()
 }
 
-/// The payloads of a batch. They are not in the view: it borrows from the entry, and they own.
+/// Provides the payloads of a batch. They are not columns, because columns borrow from the entry and payloads
+/// are owned.
 struct Given<'m>(&'m Messages<'m>);
 
 impl Payloads for Given<'_> {
@@ -213,23 +216,23 @@ impl Payloads for Given<'_> {
         match self.0.payload(row) {
             Some(payload) => ROk(payload[..].into()),
             None => {
-                RErr("the message has no payload, or payload is not among the fields that are read".into())
+                RErr("the message has no payload, or the filter did not declare the payload field".into())
             }
         }
     }
 }
 
-/// Reads a library's answer; on an error `verdicts` is as it was.
+/// Decodes a library's response. On error, `verdicts` is unchanged.
 fn read(words: &[u64], verdicts: &mut Vec<Verdict>) -> Result<(), Broke> {
-    // The bits of all codes: above 3 if one of them is, and at most 1 if all of them are. As a fold over
-    // all words, not up to the first bad one, this becomes a few vector instructions.
+    // The OR of all codes exceeds 3 if any code does, and is at most 1 if all codes are. A fold without an
+    // early exit compiles to a few vector instructions.
     let bits = words.iter().fold(0, |bits, word| bits | word) & 0xff;
     if bits > 3 {
-        let reason = "it answered with a verdict that is not 0 to 3".into();
+        let reason = "the filter returned an unknown verdict; expected 0 to 3".into();
         return Err(Broke { kind: BrokeKind::BadAnswer, reason });
     }
     if bits <= 1 {
-        // Nearly all answers are yes or no, and among these two no branch is mispredicted.
+        // Nearly all responses contain only accepts and rejects, and this path has no branch to mispredict.
         let yes_or_no = |word: &u64| if word & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(words.iter().map(yes_or_no));
         return Ok(());

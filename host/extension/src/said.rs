@@ -1,7 +1,7 @@
-//! What an extension says for the log: one line of its own, whatever it holds.
+//! Guest log: the log output of extensions. Each message becomes exactly one line, whatever it contains.
 //!
-//! How many lines a class may write and which ones are kept is in `said/book.rs`; what the calls of a thread are
-//! about, so that a line can say it, in `said/about.rs`.
+//! `guest_log/buffer.rs` rate-limits and retains the lines of each class. `guest_log/context.rs` tracks the
+//! topic and subscription that a thread is working on.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ pub use about::About;
 use book::BOOK;
 pub use book::{Level, LogFigures, LogLine, Overtaken, last_lines, lines_after, log_figures};
 
-/// The longest text that is logged, in bytes; what goes beyond is cut off.
+/// Maximum length of a logged message, in bytes. Longer text is truncated.
 pub(crate) const MAX_LINE: usize = 4 << 10;
 
-/// The longest text that [`last_words`] gives, in bytes.
+/// Maximum length of the text returned by [`take_last_warning`], in bytes.
 const MAX_WORDS: usize = 512;
 
 thread_local! {
@@ -27,7 +27,7 @@ thread_local! {
     static ASIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Who says it: a class, and the version that it has declared.
+/// The class and declared version that a log line comes from.
 #[derive(Clone, Debug)]
 pub(crate) struct Speaker {
     pub(crate) class: Arc<str>,
@@ -35,31 +35,33 @@ pub(crate) struct Speaker {
 }
 
 impl Speaker {
-    /// A version's text is the extension's own: control characters in it are escaped, as in a line.
+    /// Escapes control characters in `version`, because the extension supplies that text.
     pub(crate) fn new(class: &str, version: &str) -> Self {
         Self { class: class.into(), version: one_line(version).into() }
     }
 
-    /// The same, of a candidate of the class: what that says takes nothing from what the class may say.
+    /// Returns the source for the class's candidate, which has a separate rate limit.
     fn of_candidate(&self) -> Self {
         Self { class: format!("{}$candidate", self.class).into(), version: self.version.clone() }
     }
 
-    /// One that has not said yet who it is.
+    /// Returns the source for an extension that has not described itself yet.
     pub(crate) fn unknown() -> Self {
         Self::new("?", "?")
     }
 }
 
-/// What an extension said last on this thread at level "warn" or above, if it did since this was asked the
-/// last time: the contract has no room for a text beside a verdict, so that is where an SDK says why it
-/// returns an error for a message. One line of at most 512 bytes.
+/// Takes the last message that an extension logged on this thread at level `warn` or above since the previous
+/// call. It is one line of at most 512 bytes.
+///
+/// The contract cannot attach text to a verdict, so the SDK logs the reason when it returns an error for a
+/// message.
 pub fn last_words() -> Option<String> {
     LAST_WORDS.take()
 }
 
-/// Runs `work`, in which extensions are called that judge for nobody: what they say on this thread is logged as
-/// of `CLASS$candidate`, a class of its own.
+/// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
+/// class `CLASS$candidate`.
 pub fn aside<T>(work: impl FnOnce() -> T) -> T {
     struct Before(bool);
     impl Drop for Before {
@@ -71,18 +73,17 @@ pub fn aside<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Keeps a text for [`last_words`], whether it is logged or not.
+/// Retains a message for [`take_last_warning`], even if it is not logged.
 fn keep(level: u8, text: &str) {
     if level >= 3 {
         LAST_WORDS.set(Some(one_line(&text[..text.floor_char_boundary(MAX_WORDS)])));
     }
 }
 
-/// Logs a text of an extension, and keeps it. Levels as in `wit/weir.wit`; from 4 on it is an error. What a
-/// class says beyond [`book::LINES_A_SECOND`] is counted and not logged.
+/// Logs and retains a message from an extension. The levels are those of `wit/weir.wit`, with 4 and above
+/// meaning error. Lines beyond [`buffer::MAX_LINES_PER_SECOND`] for a class are only counted.
 ///
-/// Control characters are written escaped: a line feed would let an extension write log lines that look
-/// like weir's own.
+/// Control characters are escaped, because a line feed would let an extension forge weir's own log lines.
 pub(crate) fn log(speaker: &Speaker, level: u8, text: &str) {
     keep(level, text);
     let candidate = ASIDE.get().then(|| speaker.of_candidate());
@@ -98,19 +99,19 @@ pub(crate) fn log(speaker: &Speaker, level: u8, text: &str) {
     }
 }
 
-/// Says of every class whose time is over how many of its lines were not logged. To be called every second
-/// or so: who has said too much may say nothing more.
+/// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because
+/// a class that hit its limit may never log again.
 pub(crate) fn settle() {
     BOOK.settle(Instant::now());
 }
 
-/// What an extension says of a failure or of itself, short enough for a listing and the log.
+/// Truncates and escapes an extension's error or description text for status output and the log.
 pub(crate) fn cut(text: &str) -> String {
     const MAX_REASON: usize = 400;
     one_line(&text[..text.floor_char_boundary(MAX_REASON)])
 }
 
-/// The text, cut to [`MAX_LINE`] bytes, without control characters.
+/// Truncates text to [`MAX_LINE_BYTES`] and escapes control characters.
 pub(crate) fn one_line(text: &str) -> String {
     let text = text[..text.floor_char_boundary(MAX_LINE)].trim_end();
     let mut line = String::with_capacity(text.len());
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_one_line_whatever_it_holds() {
+    fn text_is_escaped_to_one_line() {
         check("plain, with ünïcode and\ttabs", "plain, with ünïcode and\ttabs");
         check("ends with a line feed\n", "ends with a line feed");
         check("one\n2026-11-30T00:00:00Z ERROR forged", "one\\n2026-11-30T00:00:00Z ERROR forged");
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_words_are_a_warning_and_are_told_once() {
+    fn last_warning_is_returned_once() {
         let speaker = Speaker::new("test.LastWords", "1");
         log(&speaker, 3, "why");
         log(&speaker, 2, "by the way");
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_what_it_is_about_where_that_is_known() {
+    fn lines_carry_the_context_of_their_thread() {
         let speaker = Speaker::new("test.About", "1");
         let class = crate::ClassName::new("test.About").unwrap();
         log(&speaker, 2, "of nothing in particular");
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_aside_takes_nothing_from_the_class() {
+    fn shadow_mode_does_not_use_the_rate_limit_of_the_class() {
         let speaker = Speaker::new("test.Aside", "1");
         let said = |class: &str| {
             let lines = last_lines(&crate::ClassName::new(class).unwrap(), 1000);
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_cut_between_characters() {
+    fn long_text_is_truncated_at_a_character_boundary() {
         let logged = one_line(&"ü".repeat(MAX_LINE));
         assert_eq!(logged.len(), MAX_LINE);
     }

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: guests as `make guests` builds them, and a loader for them.
+//! Shared test support: the guests built by `make guests`, and a loader for them.
 
 mod conformance;
 mod fuzz;
@@ -17,14 +17,14 @@ use crate::child::tests::this_program;
 use crate::filter::{Broke, MessageFilter, Verdict};
 use crate::message::{Field, Messages};
 
-/// A loader whose children are this very test program.
+/// A loader that uses this test binary as its child process.
 pub(crate) struct Bench {
     pub(crate) loader: Loader,
     pub(crate) folder: tempfile::TempDir,
 }
 
 impl Bench {
-    /// Components are compiled once, by Cranelift.
+    /// Creates a loader that compiles with Cranelift only.
     pub(crate) fn new() -> Self {
         Self::with(|options| options.winch_from = usize::MAX)
     }
@@ -45,7 +45,7 @@ impl Bench {
         self.loader.native(bytes, &sha256(bytes), "test.so".as_ref(), Limits::default())
     }
 
-    /// Both forms of a guest, by name; with a deadline that is not met on a busy machine.
+    /// Loads both forms of a guest, with a deadline long enough for a busy machine.
     pub(crate) fn both(&self, name: &str) -> [(&'static str, Arc<dyn Loaded>); 2] {
         let native = self.native(&guest(&format!("{name}.so"))).unwrap();
         let patient = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
@@ -58,7 +58,7 @@ pub(crate) fn sha256(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The bytes of a guest, as `make guests` left them.
+/// Reads a guest built by `make guests`.
 #[track_caller]
 pub(crate) fn guest(file: &str) -> Vec<u8> {
     let target = std::env::var_os("CARGO_TARGET_DIR")
@@ -66,32 +66,32 @@ pub(crate) fn guest(file: &str) -> Vec<u8> {
     let path = target.join("guests").join(file);
     match std::fs::read(&path) {
         Ok(bytes) => bytes,
-        Err(error) => panic!("{} cannot be read ({error}): run `make guests` first", path.display()),
+        Err(error) => panic!("cannot read {} ({error}); run `make guests` first", path.display()),
     }
 }
 
-/// Looks until this holds; in vain for a minute, it fails.
+/// Polls until `condition` is true. Panics after a minute.
 #[track_caller]
 pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
     let begun = std::time::Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "waited for: {what}");
+        assert!(begun.elapsed() < Duration::from_secs(60), "timed out waiting for {what}");
         std::thread::park_timeout(Duration::from_millis(2));
     }
 }
 
-/// A component that was written by hand.
+/// Assembles a component from a WAT file in `tests/wat`.
 pub(crate) fn text(name: &str) -> Vec<u8> {
     wat::parse_file(format!("{}/../../tests/wat/{name}.wat", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
-/// A filter instance and the fields that it reads.
+/// Creates a filter instance and returns it with the fields that it reads.
 pub(crate) fn filter(loaded: &dyn Loaded, config: &str) -> Result<FilterAndFields, Broke> {
     let fields: Arc<[Field]> = loaded.configure(config)?.into();
     Ok((loaded.filter(config, &fields)?, fields))
 }
 
-/// Judges every message of a batch.
+/// Evaluates every message of a batch.
 pub(crate) fn judge(filter: &mut dyn MessageFilter, messages: &Messages<'_>) -> Result<Vec<Verdict>, Broke> {
     let mut verdicts = Vec::new();
     let rows: Vec<u32> = (0..).take(messages.len()).collect();

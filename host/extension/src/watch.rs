@@ -1,8 +1,8 @@
-//! The drop folder: finds out which files of it are new, changed or gone, and hands them to the door.
+//! Plugin directory watcher. It detects new, changed and deleted files and passes them to the registry.
 //!
-//! Events of the system only say *when* to look; *what* has changed is told by looking at the folder.
-//! So a lost event, a network mount without events, a folder that is replaced as a whole and a link
-//! whose target changes elsewhere cost at most one polling interval. A look is one `stat` a file.
+//! File system events only trigger a scan, and the scan determines what has changed. A lost event, a network
+//! mount without events, a replaced directory or a changed link target therefore costs at most one polling
+//! interval. A scan costs one `stat` per file.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
@@ -26,29 +26,29 @@ mod door;
 #[cfg(test)]
 mod tests;
 
-/// How often the quiet period of a file doubles that is refused again and again: most likely it is
-/// being written, slowly.
+/// Maximum number of times that a file's quiet period doubles. A file that is rejected repeatedly is probably
+/// being written slowly.
 const MAX_DOUBLINGS: u32 = 3;
 
-/// How often the pause doubles after which a file is tried again that may have been refused for want of time, memory or
-/// disk: from a minute to an hour.
+/// Maximum number of times that the retry delay after a transient failure doubles. By default it grows from a
+/// minute to about an hour.
 const MAX_LONGER: u32 = 6;
 
-/// A file that the door takes longer for is waited for beside the others: an initialiser that hangs, say, for some
-/// ten seconds.
+/// How long a scan waits for a file to load before it continues concurrently. A hanging initializer, for
+/// example, takes about ten seconds.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How the folder is watched.
+/// Options of the plugin directory watcher.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchOptions {
-    /// How long a file's size, times and inode must stay the same before it is read. Default: 300 ms.
+    /// How long a file's size, timestamps and inode must stay unchanged before it is read. Default: 300 ms.
     pub quiet: Duration,
-    /// How often the folder is looked at without an event. Default: 2 s.
+    /// Interval between scans when there are no events. Default: 2 s.
     pub poll: Duration,
-    /// Whether the system is asked for events. Default: yes.
+    /// Whether to use file system events. Default: true.
     pub events: bool,
-    /// After how long a file is tried again, as it is, that may have been refused for want of time, memory or disk; it
-    /// doubles with each refusal, up to 64 times as long. Default: 1 min.
+    /// Delay before an unchanged file is retried after a possibly transient failure (lack of time, memory or
+    /// disk space). It doubles with each failure, up to 64 times this value. Default: 1 min.
     pub again: Duration,
 }
 
@@ -63,52 +63,53 @@ impl Default for WatchOptions {
     }
 }
 
-/// The watcher of one folder: a thread that ends, after the file in hand, when this is stopped or dropped.
+/// Watches one directory on a background thread. When stopped or dropped, the thread exits after the current
+/// file.
 pub struct Watcher {
     commands: Sender<Command>,
     thread: Option<JoinHandle<()>>,
 }
 
 enum Command {
-    /// The system saw something; these paths were deleted or moved away.
+    /// A file system event, with the paths that were deleted or moved away.
     Event(Vec<PathBuf>),
-    /// Look now, do not wait for files to settle, and say so when done.
+    /// Scan immediately without a quiet period, and signal completion.
     Rescan(Sender<()>),
     Stop,
 }
 
-/// What the watcher's thread knows.
+/// State of the watcher thread.
 struct Folder {
     extensions: Arc<Extensions>,
     path: PathBuf,
     options: WatchOptions,
     files: HashMap<PathBuf, Seen>,
-    /// Files that the door has not answered for yet.
+    /// Loads in progress.
     at_door: AtDoor,
-    /// Since when files that something was taken from are missing.
+    /// The time at which each known file was first found missing.
     missing: HashMap<PathBuf, Instant>,
     readable: bool,
-    /// Every file has been looked at once: what is there now and was not is written by somebody.
+    /// Whether the initial scan is complete. A file that appears afterwards counts as newly written.
     started: bool,
-    /// Of the table, when files that wait for something else were last tried.
+    /// The registry generation at which blocked files were last retried.
     generation: u64,
 }
 
-/// What is known of one file.
+/// The watcher's state for one file.
 struct Seen {
-    /// As it was last looked at, and since when it has been so.
+    /// The last observed stamp, and when it was first observed.
     stamp: Stamp,
     since: Instant,
-    /// It has been handed to the door in this state.
+    /// Whether the file has been submitted with this stamp.
     tried: bool,
-    /// When it is, once more.
+    /// The time of the next retry, if any.
     again: Option<Instant>,
-    /// How often it has been refused in a row.
+    /// Number of consecutive rejections.
     refusals: u32,
 }
 
-/// What differs after any change of a file: contents cannot be written without the change time moving,
-/// nor another file put in its place without another inode.
+/// File metadata that changes with every modification: a write updates the change time, and a replacement
+/// changes the inode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     device: u64,
@@ -119,19 +120,19 @@ struct Stamp {
 }
 
 impl Watcher {
-    /// Watches a folder. When this returns, every file in it has been tried once, and what came from
-    /// files that are gone has been withdrawn.
+    /// Starts watching a directory. On return, every file in it has been tried once, and extensions from
+    /// deleted files have been unregistered.
     ///
     /// # Errors
-    /// When the folder cannot be read, or the system gives no thread. Where it only gives no events, the
-    /// folder is polled.
+    /// Fails if the directory cannot be read or the thread cannot be spawned. If file system events are
+    /// unavailable, the watcher falls back to polling.
     pub fn start(extensions: Arc<Extensions>, folder: PathBuf, options: WatchOptions) -> io::Result<Self> {
-        // One spelling for one file, whatever the working directory was at this start.
+        // Canonicalize, so that a file has the same path regardless of the working directory.
         let path = fs::canonicalize(folder)?;
         fs::read_dir(&path)?;
         let (commands, inbox) = mpsc::channel();
         let events = if options.events { events_of(&path, commands.clone()) } else { None };
-        let mut folder = Folder {
+        let mut scanner = Folder {
             extensions,
             path,
             options,
@@ -142,23 +143,23 @@ impl Watcher {
             started: false,
             generation: 0,
         };
-        folder.look(Duration::ZERO);
+        scanner.look(Duration::ZERO);
         let thread = std::thread::Builder::new().name("weir-drop-folder".to_owned()).spawn(move || {
-            folder.run(&inbox);
+            scanner.run(&inbox);
             drop(events);
         })?;
         Ok(Self { commands, thread: Some(thread) })
     }
 
-    /// Looks at the folder now, without waiting for files to settle; returns when all is done.
+    /// Scans the directory now, without a quiet period, and returns when all loads have finished.
     pub fn rescan(&self) {
         let (done, wait) = mpsc::channel();
-        // A thread that is gone has nothing to look at; `wait` then ends at once.
+        // If the thread has exited, the send fails and `wait` returns immediately.
         let _ = self.commands.send(Command::Rescan(done));
         let _ = wait.recv();
     }
 
-    /// Ends the watcher's thread and waits for it.
+    /// Stops the watcher thread and joins it.
     pub fn stop(mut self) {
         self.end();
     }
@@ -167,7 +168,7 @@ impl Watcher {
         let Some(thread) = self.thread.take() else { return };
         let _ = self.commands.send(Command::Stop);
         if thread.join().is_err() {
-            error!("the thread of the drop folder panicked");
+            error!("the plugin directory watcher panicked");
         }
     }
 }
@@ -178,7 +179,7 @@ impl Drop for Watcher {
     }
 }
 
-/// Has the system's events sent to the watcher's thread, as long as the result is held.
+/// Forwards file system events to the watcher thread until the result is dropped.
 fn events_of(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatcher> {
     let tell = move |event: notify::Result<notify::Event>| {
         let removed = match event {
@@ -188,11 +189,11 @@ fn events_of(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatche
                 _ => Vec::new(),
             },
             Err(error) => {
-                warn!(%error, "an event of the drop folder was lost");
+                warn!(%error, "lost a file system event for the plugin directory");
                 Vec::new()
             }
         };
-        // The thread has ended: nobody looks any more.
+        // The send fails only if the watcher thread has exited.
         let _ = commands.send(Command::Event(removed));
     };
     let watcher = notify::recommended_watcher(tell).and_then(|mut watcher| {
@@ -201,7 +202,7 @@ fn events_of(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatche
     });
     watcher
         .inspect_err(
-            |error| warn!(path = %path.display(), %error, "no events for the drop folder; polling it"),
+            |error| warn!(path = %path.display(), %error, "file system events are unavailable for the plugin directory; falling back to polling"),
         )
         .ok()
 }
@@ -216,16 +217,16 @@ impl Folder {
                     for path in removed.iter().filter(|path| is_artifact(path)) {
                         self.extensions.forget_digest(path);
                     }
-                    // A large copy is thousands of events: look once for all that come in a while.
+                    // A large copy causes thousands of events, so coalesce them into one scan.
                     next_look = next_look.min(Instant::now() + self.options.quiet / 4);
                 }
                 Ok(Command::Rescan(done)) => {
                     self.look(Duration::ZERO);
-                    // Nobody may wait for it any more.
+                    // The caller may no longer be waiting.
                     let _ = done.send(());
                 }
                 Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => {
-                    // The others end by themselves.
+                    // Loads that take longer finish on their own threads.
                     self.at_door.answers(Instant::now() + PATIENCE);
                     return;
                 }
@@ -238,45 +239,46 @@ impl Folder {
         }
     }
 
-    /// Something changed that has not been quiet for long enough.
+    /// Returns whether a change is still in its quiet period or being loaded.
     fn is_settling(&self) -> bool {
         !self.at_door.is_empty() || !self.missing.is_empty() || self.files.values().any(|seen| !seen.tried)
     }
 
-    /// Looks at every file; what has been the same for `quiet` and has not been tried is tried.
+    /// Scans the directory and loads each untried file that has been unchanged for `quiet`.
     fn look(&mut self, quiet: Duration) {
         let found = match list(&self.path) {
             Ok(found) => found,
-            // Not the same as an empty folder: nothing is withdrawn because a mount is away.
+            // This is not an empty directory: an unavailable mount must not unregister anything.
             Err(error) => {
                 if std::mem::replace(&mut self.readable, false) {
-                    error!(path = %self.path.display(), %error, "the drop folder cannot be read; what is in force stays");
+                    error!(path = %self.path.display(), %error, "cannot read the plugin directory; active extensions are unchanged");
                 }
                 return;
             }
         };
         if !std::mem::replace(&mut self.readable, true) {
-            info!(path = %self.path.display(), "the drop folder can be read again");
+            info!(path = %self.path.display(), "the plugin directory is readable again");
         }
         self.files.retain(|path, _| found.contains_key(path));
         self.take_answers(Instant::now());
-        // New names first: a file that was moved takes over before its old name is missed.
+        // Handle existing files first, so that a renamed file takes over before its old name is found
+        // missing.
         for (path, stamp) in &found {
             self.look_at(path, *stamp, quiet);
         }
         self.started = true;
         if quiet.is_zero() {
-            // Whoever asked for this look wants all of it.
+            // The caller expects all loads to have finished.
             self.at_door.all().into_iter().for_each(|answer| self.answered(answer));
         }
-        // One of them may be what is missed under its old name.
+        // A load in progress may be a missing file under its new name.
         if self.at_door.is_empty() {
             self.look_for_missing(&found, quiet);
         }
         self.retry_waiting();
     }
 
-    /// What another file, a binding or a configuration stood in the way of is tried again when the table
+    /// Marks files that were blocked by another file, a binding or a configuration for retry if the registry
     /// has changed.
     fn retry_waiting(&mut self) {
         let generation = self.extensions.generation();
@@ -306,7 +308,7 @@ impl Folder {
         if is_done || now.duration_since(seen.since) < quiet {
             return;
         }
-        // One after the other, so that what was written last is what stays.
+        // Serialize loads of one path, so that the last write wins.
         if self.at_door.has(path) {
             return;
         }
@@ -317,13 +319,13 @@ impl Folder {
                 self.take_answers(Instant::now() + PATIENCE);
             }
             Err(error) => {
-                warn!(path = %path.display(), %error, "no thread to open this file with; trying again");
+                warn!(path = %path.display(), %error, "cannot spawn a thread to load the file; will retry");
                 seen.tried = false;
             }
         }
     }
 
-    /// Takes up what the door answers until then.
+    /// Processes the loads that finish before `until`.
     fn take_answers(&mut self, until: Instant) {
         self.at_door.answers(until).into_iter().for_each(|answer| self.answered(answer));
     }
@@ -334,11 +336,11 @@ impl Folder {
             seen.refusals = 0;
             return;
         }
-        // The door has told why. If it is half a file, the other half is a change.
+        // The registry has logged the reason. If the file is incomplete, writing the rest counts as a change.
         let pause = self.options.again * 2u32.pow(seen.refusals.min(MAX_LONGER));
         seen.again = (said == Said::NotNow).then(|| Instant::now() + pause);
         seen.refusals += 1;
-        debug!(path = %path.display(), refusals = seen.refusals, ?said, "pending: tried again when it changes");
+        debug!(path = %path.display(), refusals = seen.refusals, ?said, "file is pending; it will be retried when it changes");
     }
 
     fn look_for_missing(&mut self, found: &BTreeMap<PathBuf, Stamp>, quiet: Duration) {
@@ -360,8 +362,8 @@ impl Folder {
     }
 }
 
-/// The artifacts in a folder: links are followed, so that the files of a mounted volume, which are links
-/// through a link that is swapped, count as changed when that is.
+/// Lists the artifacts in a directory. Links are followed, because a mounted volume updates its files by
+/// swapping an intermediate link.
 fn list(folder: &Path) -> io::Result<BTreeMap<PathBuf, Stamp>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
@@ -369,7 +371,7 @@ fn list(folder: &Path) -> io::Result<BTreeMap<PathBuf, Stamp>> {
         if !is_artifact(&path) {
             continue;
         }
-        // A link to nothing, or a file that has just gone: not there.
+        // Treat a dangling link or a just-deleted file as absent.
         if let Ok(metadata) = fs::metadata(&path)
             && metadata.is_file()
         {
@@ -379,8 +381,8 @@ fn list(folder: &Path) -> io::Result<BTreeMap<PathBuf, Stamp>> {
     Ok(found)
 }
 
-/// Whether a path is named as artifacts are: `*.so` or `*.wasm`, not hidden. Editors' leftovers
-/// (`x.so~`, `.x.so.swp`) and files under a temporary name are not.
+/// Returns whether a path has an artifact name: `*.so` or `*.wasm`, and not hidden. This excludes editor
+/// leftovers (`x.so~`, `.x.so.swp`) and temporary names.
 fn is_artifact(path: &Path) -> bool {
     let hidden = path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."));
     let is = |extension: &OsStr| ["so", "wasm"].iter().any(|one| extension.eq_ignore_ascii_case(one));

@@ -1,22 +1,23 @@
-//! What the benches of judging share: the messages, the plain function, and turns that are compared.
+//! Shared code of the evaluation benchmarks: test messages, the baseline function and interleaved
+//! measurement.
 //!
-//! All alternatives of a table run in one process, turn by turn, so that a machine that changes its speed changes
-//! it for all of them; the ratio is the median of the ratios within a turn.
+//! All alternatives of a table run interleaved in one process, so a change in machine speed affects them
+//! equally. The reported ratio is the median of the per-round ratios.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-/// How many turns each alternative has, and how long one is to take.
+/// Number of rounds, and the intended duration of one alternative in each round.
 const TURNS: usize = 31;
 const TURN: Duration = Duration::from_millis(5);
 
-/// Messages in rotation: few enough to stay in the cache.
+/// Number of test messages. They are few enough to stay in the CPU cache.
 pub(crate) const MESSAGES: usize = 256;
 
-/// A message: borrowed pairs of name and value.
+/// A message, as borrowed name-value pairs.
 pub(crate) type Message<'a> = Vec<(&'a str, &'a str)>;
 
-/// Logic A: what the guest `urgent-west` does, called directly.
+/// Applies the predicate of the `urgent-west` guest directly.
 #[inline(never)]
 pub(crate) fn direct(message: &[(&str, &str)]) -> bool {
     let get = |wanted: &str| message.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
@@ -26,7 +27,7 @@ pub(crate) fn direct(message: &[(&str, &str)]) -> bool {
 
 const NAMES: [&str; 6] = ["tenant", "region", "order-id", "priority", "source", "trace"];
 
-/// Values of six properties a message; a quarter of the messages passes.
+/// Returns six property values for each message. The predicate accepts a quarter of the messages.
 pub(crate) fn values() -> Vec<[String; 6]> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut below = |n: u64| {
@@ -50,16 +51,16 @@ pub(crate) fn values() -> Vec<[String; 6]> {
         .collect()
 }
 
-/// Messages that have these values.
+/// Builds messages from property values.
 pub(crate) fn messages(values: &[[String; 6]]) -> Vec<Message<'_>> {
     values.iter().map(|values| NAMES.into_iter().zip(values.iter().map(String::as_str)).collect()).collect()
 }
 
-/// One row of the table: judges all messages and gives back how many pass.
+/// One row of the table. `run` evaluates all messages and returns the number accepted.
 pub(crate) struct Alternative<'a> {
     pub(crate) name: String,
     pub(crate) batch: usize,
-    /// The most that it may cost, in direct calls.
+    /// Target: the maximum cost as a multiple of a direct call.
     pub(crate) bar: Option<f64>,
     pub(crate) run: Box<dyn FnMut() -> usize + 'a>,
 }
@@ -70,15 +71,16 @@ impl<'a> Alternative<'a> {
     }
 }
 
-/// Calls the plain function for each message: what all others are compared with.
+/// Returns the baseline alternative, which calls [`direct`] for each message.
 pub(crate) fn baseline<'a>(messages: &'a [Message<'a>]) -> Alternative<'a> {
     Alternative::new("direct call", 1, || messages.iter().filter(|message| direct(message)).count())
 }
 
-/// Checks that all alternatives agree, measures them, and prints the table. Gives back whether all bars are held.
+/// Checks that all alternatives agree, measures them and prints the table. Returns whether all targets are
+/// met.
 ///
-/// The first one is what the others are compared with. One that judges nothing gives back 0.
-#[expect(clippy::print_stdout, reason = "a benchmark's table is what it is run for")]
+/// The first alternative is the baseline. An alternative that evaluates nothing returns 0.
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 pub(crate) fn compare(mut alternatives: Vec<Alternative<'_>>) -> bool {
     let expected = (alternatives[0].run)();
     for alternative in &mut alternatives {
@@ -86,15 +88,15 @@ pub(crate) fn compare(mut alternatives: Vec<Alternative<'_>>) -> bool {
         assert!(passed == expected || passed == 0, "{}: {passed} of {expected}", alternative.name);
     }
     let times = measure(&mut alternatives);
-    println!("{expected} of {MESSAGES} messages pass; ns a message, ratio to the direct call\n");
-    println!("{:<34}{:>6}{:>9}{:>9}{:>8}{:>9}  bar", "", "batch", "least", "median", "ratio", "of least");
+    println!("{expected} of {MESSAGES} messages accepted; ns per message and ratio to a direct call\n");
+    println!("{:<34}{:>6}{:>9}{:>9}{:>8}{:>9}  target", "", "batch", "min", "median", "ratio", "of min");
     let mut held = true;
     for (alternative, own) in alternatives.iter().zip(&times) {
         let ratio = median(own.iter().zip(&times[0]).map(|(own, direct)| own / direct).collect());
         let least = least_of(own);
         let bar = alternative.bar.map(|bar| {
             held &= ratio <= bar;
-            format!("{bar}x {}", if ratio <= bar { "held" } else { "NOT HELD" })
+            format!("{bar}x {}", if ratio <= bar { "met" } else { "MISSED" })
         });
         println!(
             "{:<34}{:>6}{least:>9.1}{:>9.1}{ratio:>7.2}x{:>8.2}x  {}",
@@ -109,7 +111,7 @@ pub(crate) fn compare(mut alternatives: Vec<Alternative<'_>>) -> bool {
     held
 }
 
-/// Nanoseconds a message for each turn of each alternative.
+/// Returns the nanoseconds per message for each round of each alternative.
 fn measure(alternatives: &mut [Alternative<'_>]) -> Vec<Vec<f64>> {
     let repeats: Vec<u32> = alternatives
         .iter_mut()

@@ -1,4 +1,4 @@
-//! What artifacts say of themselves, read with suspicion: both forms answer in JSON.
+//! Parsing and validation of the untrusted JSON in which artifacts of both forms describe themselves.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -8,13 +8,13 @@ use crate::extensions::{ClassName, Kind};
 use crate::filter::{Broke, BrokeKind};
 use crate::message::Field;
 
-/// The longest description that is read: a schema of a thousand properties is a tenth of it.
+/// Maximum size of a description. A schema with a thousand properties takes a tenth of this.
 const MAX_DESCRIPTION: usize = 1 << 20;
 
-/// The most fields that a filter may read; a batch has a column for each.
+/// Maximum number of fields that a filter may read. A batch has one column per field.
 const MAX_FIELDS: usize = 256;
 
-/// The major version of the contract that this host speaks, for both forms.
+/// Major contract version that this host supports, for both artifact forms.
 pub(crate) const CONTRACT: &str = "1";
 
 #[derive(Deserialize)]
@@ -24,26 +24,25 @@ struct Answer {
     #[serde(default)]
     version: String,
     contract: String,
-    #[serde(default = "anything")]
+    #[serde(default = "any_schema")]
     schema: Value,
 }
 
-/// The schema that every configuration satisfies.
+/// Returns the schema that accepts every configuration.
 fn anything() -> Value {
     Value::Bool(true)
 }
 
 impl Description {
-    /// Reads what `describe` gave back. Keys that this host does not know are left alone: a later minor
-    /// may say more.
+    /// Parses the result of `describe`. Unknown keys are ignored, because a later minor version may add some.
     ///
     /// # Errors
-    /// When it is not the JSON that the contract asks for, or speaks of another contract.
+    /// Fails if the JSON does not follow the contract or names an unsupported contract version.
     pub(crate) fn parse(json: &str) -> Result<Self, OpenError> {
         let refuse = |why: String| Err(OpenError(why));
         if json.len() > MAX_DESCRIPTION {
             return refuse(format!(
-                "its description has {} bytes, at most {MAX_DESCRIPTION} are read",
+                "the artifact's description has {} bytes; the limit is {MAX_DESCRIPTION}",
                 json.len()
             ));
         }
@@ -51,15 +50,15 @@ impl Description {
             Ok(answer) => answer,
             Err(error) => {
                 return refuse(format!(
-                    "its description is not what the contract asks for ({error}): {}",
+                    "the artifact's description is invalid ({error}): {}",
                     cut(json)
                 ));
             }
         };
-        let class = ClassName::new(&answer.class).map_err(|error| OpenError(format!("its {error}")))?;
+        let class = ClassName::new(&answer.class).map_err(|error| OpenError(format!("the artifact declares an invalid class: {error}")))?;
         if answer.contract.split('.').next() != Some(CONTRACT) {
             return refuse(format!(
-                "{class} was built for contract {}, this host speaks {CONTRACT}.x",
+                "{class} was built for contract version {}, but this host supports {CONTRACT}.x",
                 cut(&answer.contract)
             ));
         }
@@ -67,7 +66,7 @@ impl Description {
         kinds.sort_unstable();
         kinds.dedup();
         if kinds.is_empty() {
-            return refuse(format!("{class} says that it is neither a filter nor a lister"));
+            return refuse(format!("{class} declares neither a filter nor a lister"));
         }
         Ok(Self {
             class,
@@ -100,26 +99,28 @@ enum FieldAnswer {
     },
 }
 
-/// What a property may be read as.
+/// Types that a property can be read as.
 const AS: [&str; 2] = ["text", "i64"];
 
-/// Reads the fields that an extension says it will read, as [`BrokeKind::BadAnswer`] where it may not.
+/// Parses the fields that an extension declares it will read. An invalid list is a
+/// [`CallFailureKind::InvalidResponse`].
 pub(crate) fn fields_of(json: &str) -> Result<Vec<Field>, Broke> {
     fields(json).map_err(|reason| Broke { kind: BrokeKind::BadAnswer, reason })
 }
 
-/// Reads a list of fields: `{"property": name}`, `{"property": name, "as": one of AS}`, `{"subscription-property": name}`,
-/// `{"consumer-property": name}` or `{"field": one of Field::NAMED}` each.
+/// Parses a field list. Each item is `{"property": name}`, `{"property": name, "as": type}`,
+/// `{"subscription-property": name}`, `{"consumer-property": name}` or `{"field": name}`. The types are in
+/// [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
 fn fields(json: &str) -> Result<Vec<Field>, String> {
     let wrong =
-        |why: String| format!("the fields that it wants to read are not what the contract asks for: {why}");
+        |why: String| format!("the extension declares an invalid field list: {why}");
     if json.len() > MAX_DESCRIPTION {
-        return Err(wrong(format!("{} bytes", json.len())));
+        return Err(wrong(format!("{} bytes exceed the size limit", json.len())));
     }
     let answers: Vec<FieldAnswer> =
         serde_json::from_str(json).map_err(|error| wrong(format!("{error}: {}", cut(json))))?;
     if answers.len() > MAX_FIELDS {
-        return Err(wrong(format!("{} fields, at most {MAX_FIELDS} are read", answers.len())));
+        return Err(wrong(format!("{} fields; the limit is {MAX_FIELDS}", answers.len())));
     }
     answers
         .into_iter()
@@ -128,7 +129,7 @@ fn fields(json: &str) -> Result<Vec<Field>, String> {
                 None | Some("text") => Ok(Field::Property(property.into())),
                 Some("i64") => Ok(Field::Number(property.into())),
                 Some(other) => Err(wrong(format!(
-                    "the property {:?} is to be read as {:?}, which is none of {}",
+                    "property {:?} has the unknown type {:?}; expected one of {}",
                     cut(&property),
                     cut(other),
                     AS.join(", ")
@@ -140,14 +141,14 @@ fn fields(json: &str) -> Result<Vec<Field>, String> {
                 let known = Field::NAMED.iter().find(|(name, _)| *name == field);
                 known.map(|(_, field)| field.clone()).ok_or_else(|| {
                     let names = Field::NAMED.map(|(name, _)| name).join(", ");
-                    wrong(format!("{:?} is none of {names}", cut(&field)))
+                    wrong(format!("unknown field {:?}; expected one of {names}", cut(&field)))
                 })
             }
         })
         .collect()
 }
 
-/// Foreign text, short enough for a sentence.
+/// Truncates untrusted text for use in an error message.
 fn cut(text: &str) -> String {
     text.chars().take(200).collect()
 }
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_is_read() {
+    fn parses_valid_description() {
         let json = r#"{"class":"demo.A","kinds":["filter"],"version":"2","contract":"1.7","new":[]}"#;
         let found = Description::parse(json).unwrap();
         assert_eq!(
@@ -174,17 +175,17 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_description_says_what_is_wrong() {
-        refused("{", "is not what the contract asks for");
+    fn invalid_description_reports_cause() {
+        refused("{", "description is invalid");
         refused(r#"{"class":"a","kinds":["sorter"],"contract":"1.0"}"#, "sorter");
-        refused(r#"{"class":"a b","kinds":["filter"],"contract":"1.0"}"#, "holds ' '");
+        refused(r#"{"class":"a b","kinds":["filter"],"contract":"1.0"}"#, "contains ' '");
         refused(r#"{"class":"a","kinds":[],"contract":"1.0"}"#, "neither a filter nor a lister");
-        refused(r#"{"class":"a","kinds":["filter"],"contract":"2.0"}"#, "contract 2.0, this host speaks 1.x");
-        refused(&" ".repeat(MAX_DESCRIPTION + 1), "at most 1048576");
+        refused(r#"{"class":"a","kinds":["filter"],"contract":"2.0"}"#, "contract version 2.0, but this host supports 1.x");
+        refused(&" ".repeat(MAX_DESCRIPTION + 1), "the limit is 1048576");
     }
 
     #[test]
-    fn fields_are_read() {
+    fn parses_field_lists() {
         let found = fields(
             r#"[{"property":"a"},{"field":"event-time"},{"property":"b","as":"i64"},{"property":"c","as":"text"}]"#,
         );
@@ -204,11 +205,11 @@ mod tests {
         ];
         assert_eq!(fields(offer).unwrap(), expected);
         let error = fields(r#"[{"property":"a","as":"f64"}]"#).unwrap_err();
-        assert!(error.contains(r#""a" is to be read as "f64", which is none of text, i64"#), "{error}");
+        assert!(error.contains(r#""a" has the unknown type "f64"; expected one of text, i64"#), "{error}");
         let error = fields(r#"[{"field":"colour"}]"#).unwrap_err();
-        assert!(error.contains("\"colour\" is none of key, ordering-key"), "{error}");
+        assert!(error.contains("unknown field \"colour\"; expected one of key, ordering-key"), "{error}");
         assert!(fields("7").is_err());
         let many = format!("[{}]", vec![r#"{"field":"key"}"#; 257].join(","));
-        assert!(fields(&many).unwrap_err().contains("at most 256"));
+        assert!(fields(&many).unwrap_err().contains("the limit is 256"));
     }
 }

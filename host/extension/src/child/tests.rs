@@ -1,7 +1,7 @@
 use super::*;
 use crate::testing::until;
 
-/// Tests nothing: it is what the children of this crate's tests run.
+/// Entry point for the child processes of this crate's tests. It is not a test itself.
 #[test]
 fn child() {
     if std::env::var_os(CHILD).is_some() {
@@ -9,23 +9,23 @@ fn child() {
     }
 }
 
-/// This very test program as the child.
+/// Returns a command that runs this test binary as the child.
 pub(crate) fn this_program() -> ChildCommand {
-    this_program_with("child::tests::child")
+    this_program_with("subprocess::tests::child")
 }
 
-/// This very test program as the child, running this test.
+/// Returns a command that runs the named test of this binary as the child.
 pub(crate) fn this_program_with(test: &str) -> ChildCommand {
     let args = ["--exact", test, "--nocapture"].map(String::from).to_vec();
     ChildCommand { args, ..ChildCommand::this_program() }
 }
 
-/// A shell as the child.
+/// Returns a command that runs a shell script as the child.
 pub(crate) fn shell(script: &str) -> ChildCommand {
     ChildCommand { program: "/bin/sh".into(), args: vec!["-c".into(), script.into()] }
 }
 
-/// A shell as the child, with what `command` runs for the script: `"$0" "$@"`.
+/// Returns a command that runs a shell script, which can invoke `command` as `"$0" "$@"`.
 pub(crate) fn shell_before(script: &str, command: &ChildCommand) -> ChildCommand {
     let program = std::env::current_exe().unwrap().to_str().unwrap().to_owned();
     let mut shell = shell(script);
@@ -43,14 +43,14 @@ fn ran(script: &str, input: &[u8], timeout: Duration) -> Ended {
 }
 
 #[test]
-fn a_child_that_does_not_end_is_killed() {
+fn child_is_killed_on_timeout() {
     let ended = ran("exec cat > /dev/null < /dev/zero", b"", Duration::from_millis(50));
     assert_eq!(ended.by, End::Clock);
     assert_eq!(signal_of(ended.status).as_deref(), Some("signal 9 (SIGKILL)"));
 }
 
 #[test]
-fn a_child_that_reads_nothing_and_one_that_says_much_do_not_block() {
+fn unread_input_and_large_output_do_not_block() {
     let large = vec![0; 1 << 20];
     assert_eq!(ran("exit 7", &large, LONG).status.code(), Some(7));
     let talkative = ran("head -c 1000000 /dev/zero >&2; head -c 1000000 /dev/zero; exit 7", &large, LONG);
@@ -58,7 +58,7 @@ fn a_child_that_reads_nothing_and_one_that_says_much_do_not_block() {
 }
 
 #[test]
-fn a_compiler_sees_nothing_of_the_environment_and_a_library_all_of_it() {
+fn only_native_tasks_inherit_the_environment() {
     let path = |task| {
         let errand =
             Errand { task, input: b"", keep_at: None, timeout: LONG, starved_after: None, max_output: 1000 };
@@ -71,7 +71,7 @@ fn a_compiler_sees_nothing_of_the_environment_and_a_library_all_of_it() {
 }
 
 #[test]
-fn a_child_is_ended_by_another_thread_and_none_started_after() {
+fn cancel_kills_running_and_later_children() {
     let ender = Ender::default();
     let errand = Errand {
         task: Task::Behind,
@@ -95,7 +95,7 @@ fn a_child_is_ended_by_another_thread_and_none_started_after() {
 }
 
 #[test]
-fn a_child_is_ended_when_what_it_works_for_is_gone() {
+fn child_is_killed_when_its_owner_is_dropped() {
     let ender = Ender::default();
     ender.work_for(Weak::<()>::new());
     let errand = Errand {
@@ -109,21 +109,21 @@ fn a_child_is_ended_when_what_it_works_for_is_gone() {
     assert_eq!(run(&shell("exec cat < /dev/zero"), &errand, &ender).unwrap().by, End::Ender);
 }
 
-/// What a script says first: the number of a process.
+/// Parses the pid that a script printed.
 fn pid_of(ended: &Ended) -> Pid {
     let said = String::from_utf8_lossy(&ended.output);
-    Pid::from_raw(said.trim().parse().expect("a number")).unwrap()
+    Pid::from_raw(said.trim().parse().expect("the script prints a pid")).unwrap()
 }
 
-/// Whether a process runs: one that nobody has taken off yet does not.
+/// Returns whether a process is running. A zombie does not count.
 fn runs(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
     stat.is_ok_and(|stat| !stat.contains(") Z ") && !stat.contains(") X "))
 }
 
-/// It holds the child's output open.
+/// The descendant holds the child's output pipe open.
 #[test]
-fn what_a_child_has_started_ends_with_it() {
+fn descendants_are_killed_with_the_child() {
     let cases = [
         ("sleep 90 & echo $!; exit 7", LONG, End::Itself),
         ("sleep 90 & echo $!; wait", Duration::from_secs(3), End::Clock),
@@ -134,12 +134,12 @@ fn what_a_child_has_started_ends_with_it() {
         assert_eq!(ended.by, by);
         assert!(begun.elapsed() < LONG, "{script}");
         let started = pid_of(&ended);
-        until("its end", || !runs(started));
+        until("the descendant to exit", || !runs(started));
     }
 }
 
 #[test]
-fn what_leaves_a_childs_group_is_not_waited_for() {
+fn descendant_outside_the_process_group_is_not_awaited() {
     let begun = Instant::now();
     let ended = ran("setsid sleep 90 & echo $!; exit 7", b"", LONG);
     assert!(begun.elapsed() < LONG);
@@ -147,9 +147,9 @@ fn what_leaves_a_childs_group_is_not_waited_for() {
     kill_process(pid_of(&ended), Signal::KILL).unwrap();
 }
 
-/// The child shares one processor with a loop that has seventy times its weight.
+/// The child shares one CPU with a busy loop that has seventy times its scheduling weight.
 #[test]
-fn a_child_that_waits_for_a_processor_is_starved_and_not_late() {
+fn child_waiting_for_a_cpu_is_starved_not_timed_out() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap();
     let pin = format!("taskset -c {}", allowed.trim().split([',', '-']).next().unwrap());

@@ -1,5 +1,5 @@
-//! Cranelift's code for what Winch's runs meanwhile: made by a thread of its own, one component at a time,
-//! and put in place when it is ready.
+//! Background tier-up from Winch to Cranelift. A dedicated thread compiles one component at a time and
+//! activates the code when it is ready.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -13,10 +13,11 @@ use super::{Compiler, NotCompiled};
 use crate::child::Ender;
 use crate::component::{Code, Runtime};
 
-/// The most bytes of components that wait. What does not fit keeps Winch's code until the next start.
+/// Maximum total size of queued components. A component that does not fit runs Winch code until the next
+/// restart.
 const MAX_WAITING: usize = 256 << 20;
 
-/// The thread. Dropping it ends the compilation under way.
+/// Handle of the tier-up thread. Dropping it cancels the running compilation.
 pub(crate) struct Behind {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -33,7 +34,7 @@ struct Shared {
 struct Job {
     bytes: Vec<u8>,
     sha256: String,
-    /// Gone when another version is in force meanwhile.
+    /// Expires if another version replaces this one in the meantime.
     code: Weak<Code>,
 }
 
@@ -41,7 +42,7 @@ impl Behind {
     /// Starts the thread.
     ///
     /// # Errors
-    /// When the system gives none.
+    /// Fails if the thread cannot be spawned.
     pub(crate) fn start(runtime: Arc<Runtime>, compiler: Arc<Compiler>) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             runtime,
@@ -55,13 +56,13 @@ impl Behind {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Has better code made for a component.
+    /// Queues a component for compilation with Cranelift.
     pub(crate) fn improve(&self, bytes: &[u8], sha256: &str, code: &Arc<Code>) {
         let mut waiting = self.shared.waiting.lock();
         waiting.retain(|job| job.code.strong_count() > 0);
         let held: usize = waiting.iter().map(|job| job.bytes.len()).sum();
         if held + bytes.len() > MAX_WAITING {
-            code.stays("too many components wait to be compiled".to_owned());
+            code.abandon_tier_up("the compilation queue is full".to_owned());
             return;
         }
         waiting.push_back(Job {
@@ -90,17 +91,17 @@ impl Shared {
                 code.replace(&component).map_err(|error| NotCompiled::Failed(error.to_string()))
             });
             match replaced {
-                Ok(()) => info!(sha256, class = code.class(), "Cranelift's code is in force"),
-                Err(NotCompiled::GivenUp) => debug!(sha256, "not compiled by Cranelift: weir is stopping"),
+                Ok(()) => info!(sha256, class = code.class(), "activated Cranelift code"),
+                Err(NotCompiled::GivenUp) => debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down"),
                 Err(error) => {
-                    info!(sha256, class = code.class(), %error, "Winch's code stays in force");
-                    code.stays(error.to_string());
+                    info!(sha256, class = code.class(), %error, "compilation with Cranelift failed; Winch code remains active");
+                    code.abandon_tier_up(error.to_string());
                 }
             }
         }
     }
 
-    /// Waits for the next one; `None` when there will be none.
+    /// Waits for the next job. Returns `None` on shutdown.
     fn next(&self) -> Option<Job> {
         let mut waiting = self.waiting.lock();
         loop {
@@ -118,7 +119,7 @@ impl Shared {
 impl Drop for Behind {
     fn drop(&mut self) {
         {
-            // With the lock, so that the thread cannot look before and wait after.
+            // Hold the lock so that the thread cannot miss the cancellation between its check and its wait.
             let _waiting = self.shared.waiting.lock();
             self.shared.ender.end();
         }
@@ -126,7 +127,7 @@ impl Drop for Behind {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            error!("the compiling thread had panicked");
+            error!("the background compilation thread panicked");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Compiled code by the artifact's digest and the engine, in a folder that only this user may enter.
+//! Compilation cache, keyed by artifact digest and engine, in a directory private to this user.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -12,19 +12,20 @@ use super::{MAX_COMPILED, write_code};
 use crate::child::in_memory;
 use crate::frame;
 
-/// How many compiled components are kept; the ones written longest ago go first. A host with more
-/// extensions than this recompiles some at each start.
+/// Maximum number of cached components. The oldest files are evicted first. A host with more extensions
+/// recompiles some of them at each startup.
 const MAX_CACHED: usize = 512;
 
-/// What the name of a file begins with while it is written.
+/// File name prefix used while a cache file is being written.
 const UNFINISHED: &str = ".tmp";
 
-/// The folder. It has one file for each artifact and engine that code was made for, up to [`MAX_CACHED`].
+/// The cache directory. It holds one file per artifact and engine, up to [`MAX_CACHED`].
 pub(crate) struct Cache {
     folder: PathBuf,
 }
 
-/// What names compiled code: an artifact and an engine, with its version, settings and processor features.
+/// Identifies compiled code by artifact and engine, including the engine's version, settings and CPU
+/// features.
 pub(crate) struct Name(String);
 
 impl Name {
@@ -33,17 +34,17 @@ impl Name {
     }
 }
 
-/// A file of compiled code that weir can have written.
+/// A cache file that passed the owner, mode and size checks.
 pub(super) struct Cached {
     file: File,
     name: Name,
 }
 
 impl Cached {
-    /// The code, as a file in memory that nobody else has.
+    /// Copies the code into a private in-memory file.
     ///
     /// # Errors
-    /// When it is not whole, or not that of its name.
+    /// Fails if the file is corrupt or was written for another key.
     pub(super) fn code(self) -> io::Result<File> {
         let mut code = in_memory()?;
         frame::copy_content(&self.name.0, self.file, &mut code)?;
@@ -52,18 +53,18 @@ impl Cached {
 }
 
 impl Cache {
-    /// Opens the folder, making it if need be.
+    /// Opens the cache directory, creating it if necessary.
     ///
     /// # Errors
-    /// When it cannot be made, or belongs to another user.
+    /// Fails if the directory cannot be created or belongs to another user.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         private_folder(folder)?;
-        // A child may be ended at any moment.
+        // A child can be killed at any time and leave a partial file.
         for entry in fs::read_dir(folder)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with(UNFINISHED)
                 && let Err(error) = fs::remove_file(entry.path())
             {
-                debug!(%error, "unfinished compiled code not removed");
+                debug!(%error, "failed to remove a partial cache file");
             }
         }
         Ok(Self { folder: folder.to_owned() })
@@ -73,32 +74,32 @@ impl Cache {
         self.folder.join(format!("{}.cwasm", name.0))
     }
 
-    /// The file kept under this name; `None` if there is none that weir can have written. Whether it is
-    /// whole is for [`Cached::code`] to say.
+    /// Opens the file for a key. Returns `None` if it is missing or weir cannot have written it.
+    /// [`CacheFile::code`] verifies the content.
     pub(super) fn get(&self, name: Name) -> Option<Cached> {
         let path = self.path(&name);
         match open_own(&path) {
             Ok(file) => Some(Cached { file, name }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                warn!(path = %path.display(), %error, "compiled code cannot be read; compiling again");
+                warn!(path = %path.display(), %error, "cannot read cached code; recompiling");
                 None
             }
         }
     }
 
-    /// Removes the oldest files above [`MAX_CACHED`].
+    /// Removes the oldest files in excess of [`MAX_CACHED`].
     pub(super) fn prune(&self) {
         if let Err(error) = self.prune_to(MAX_CACHED) {
-            warn!(folder = %self.folder.display(), %error, "old compiled code not removed");
+            warn!(folder = %self.folder.display(), %error, "failed to evict cached code");
         }
     }
 
-    /// Lets code go that nobody will ask for.
+    /// Removes code that is no longer needed.
     pub(super) fn remove(&self, name: &Name) {
         match fs::remove_file(self.path(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                debug!(%error, "old compiled code not removed");
+                debug!(%error, "failed to remove obsolete cached code");
             }
             _ => {}
         }
@@ -108,7 +109,7 @@ impl Cache {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
-            // Another thread may have removed it meanwhile.
+            // Another thread may have removed the file.
             if let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) {
                 files.push((modified, entry.path()));
             }
@@ -124,7 +125,7 @@ impl Cache {
     }
 }
 
-/// Keeps code at a [`Cache::path`].
+/// Writes code to a path returned by [`CodeCache::path`].
 pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
     let (folder, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
     let mut file = tempfile::NamedTempFile::with_prefix_in(UNFINISHED, folder)?;
@@ -133,34 +134,36 @@ pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
     file.persist(path).map(drop).map_err(|error| error.error)
 }
 
-/// Opens a file that is to be run: a plain file of this user that nobody else may write.
+/// Opens a file of executable code. It must be a regular file that this user owns and no other user can
+/// write.
 fn open_own(path: &Path) -> io::Result<File> {
-    let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).expect("open flags are small");
+    let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).expect("open flags fit in an i32");
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     let metadata = file.metadata()?;
     let most = MAX_COMPILED + frame::HEADER as u64;
     if !metadata.is_file() || metadata.len() > most {
-        return Err(io::Error::other("weir did not write it: it is no file, or too large"));
+        return Err(io::Error::other("untrusted cache file: it is not a regular file, or is too large"));
     }
     if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
-        return Err(io::Error::other("weir did not write it: another user owns it or may write it"));
+        return Err(io::Error::other("untrusted cache file: another user owns it or can write to it"));
     }
     Ok(file)
 }
 
-/// Makes a folder that only this user may enter, or checks that it is one. What lies in it is run.
+/// Creates a directory that only this user can access, or verifies an existing one. weir executes the files
+/// in it.
 ///
 /// # Errors
-/// When it cannot be made, is a link, or belongs to another user.
+/// Fails if the directory cannot be created, is a symbolic link, or belongs to another user.
 pub(crate) fn private_folder(folder: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let metadata = fs::symlink_metadata(folder)?;
     let refuse = |why: &str| Err(io::Error::other(format!("{} {why}", folder.display())));
     if !metadata.is_dir() {
-        return refuse("is not a folder; code that is run may not lie behind a link");
+        return refuse("is not a directory; executable code must not be stored behind a symbolic link");
     }
     if metadata.uid() != rustix::process::geteuid().as_raw() {
-        return refuse("belongs to another user; code that is run may not lie there");
+        return refuse("belongs to another user; executable code must not be stored there");
     }
     if metadata.mode() & 0o077 != 0 {
         File::open(folder)?.set_permissions(fs::Permissions::from_mode(0o700))?;
@@ -189,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_files_are_given_back() {
+    fn returns_intact_files() {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder);
         assert_eq!(kept(&cache, "00"), None);
@@ -201,13 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn damaged_and_foreign_files_are_not() {
+    fn ignores_corrupt_and_untrusted_files() {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder);
         put(&cache.path(&name("00")), b"code").unwrap();
         let whole = fs::read(cache.path(&name("00"))).unwrap();
         let place = cache.path(&name("01"));
-        // Code of another artifact, whole as it is.
+        // An intact file that belongs to another artifact.
         fs::write(&place, &whole).unwrap();
         fs::set_permissions(&place, fs::Permissions::from_mode(0o600)).unwrap();
         assert_eq!(kept(&cache, "01"), None);
@@ -215,22 +218,22 @@ mod tests {
             let mut damaged = whole.clone();
             damaged[at] ^= 0x80;
             fs::write(cache.path(&name("00")), damaged).unwrap();
-            assert_eq!(kept(&cache, "00"), None, "damaged at {at}");
+            assert_eq!(kept(&cache, "00"), None, "corrupted at {at}");
             fs::write(cache.path(&name("00")), &whole[..at]).unwrap();
-            assert_eq!(kept(&cache, "00"), None, "cut at {at}");
+            assert_eq!(kept(&cache, "00"), None, "truncated at {at}");
         }
         fs::write(cache.path(&name("00")), &whole).unwrap();
         assert!(kept(&cache, "00").is_some());
-        // What others may write, others may have written.
+        // A file that other users can write is not trusted.
         fs::set_permissions(cache.path(&name("00")), fs::Permissions::from_mode(0o666)).unwrap();
         assert_eq!(kept(&cache, "00"), None);
         fs::remove_file(&place).unwrap();
         std::os::unix::fs::symlink(cache.path(&name("00")), &place).unwrap();
-        assert!(cache.get(name("01")).is_none(), "a link may lead anywhere");
+        assert!(cache.get(name("01")).is_none(), "symbolic links are not followed");
     }
 
     #[test]
-    fn a_number_of_files_is_kept() {
+    fn prune_limits_the_file_count() {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder);
         for sha256 in ["00", "01", "02"] {
@@ -241,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_child_did_not_finish_goes_at_the_next_start() {
+    fn partial_files_are_removed_at_startup() {
         let folder = tempfile::tempdir().unwrap();
         let before = cache(&folder);
         put(&before.path(&name("00")), b"code").unwrap();
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_others_may_enter_is_closed_and_a_link_refused() {
+    fn private_directory_fixes_mode_and_rejects_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let open = folder.path().join("open");
         fs::create_dir(&open).unwrap();

@@ -1,8 +1,9 @@
-//! Has a component look at its deadline where the compilers would not.
+//! Insertion of deadline checks where the compilers omit them.
 //!
-//! Both check the epoch where a function or a loop begins, and Cranelift before an instruction that fills or copies. That leaves two
-//! ways to run for minutes without a check: such instructions one after the other under Winch, and much work on the way back from a
-//! deep recursion. An empty loop means nothing and fits anywhere, so one is put where a check is missing.
+//! Both compilers check the epoch at the start of each function and loop, and Cranelift also before bulk fill
+//! and copy instructions. That leaves two ways to run for minutes without a check: a sequence of bulk
+//! instructions under Winch, and heavy work while unwinding a deep recursion. An empty loop has no effect and
+//! is valid anywhere, so this module inserts one wherever a check is missing.
 
 use wasm_encoder::Encode as _;
 use wasmparser::{BinaryReader, FunctionBody, Operator};
@@ -10,42 +11,42 @@ use wasmtime::{Result, bail};
 
 use crate::component::Tier;
 
-/// Part of what compiled code is kept under: grows when checks are put elsewhere.
+/// Part of the cache key. Increment it when the placement of checks changes.
 pub(super) const REVISION: u32 = 2;
 
-/// `loop`, without a type, `end`.
+/// An empty loop: `loop`, the empty block type, `end`.
 const CHECK: [u8; 3] = [0x03, 0x40, 0x0b];
 
-/// A function of more bytes checks before it returns. A stack holds some ten thousand frames: of shorter ones, all are left within
-/// a fraction of a second.
+/// Functions larger than this get a check before they return. A stack holds tens of thousands of frames, and
+/// that many smaller functions return within a fraction of a second.
 const LONG_FUNCTION: usize = 512;
 
-/// Bytes of magic and version, in front of the sections of a component or a module.
+/// Size of the magic number and version that precede the sections of a component or module.
 const PREAMBLE: usize = 8;
 
-/// Ids of a component's sections …
+/// Component section ids.
 const CORE_MODULE: u8 = 1;
 const COMPONENT: u8 = 4;
-/// … and of a module's.
+/// Id of a module's code section.
 const CODE: u8 = 10;
 
-/// How deep components may lie within each other. Tools nest two or three.
+/// Maximum nesting depth of components. Toolchains produce two or three levels.
 const MAX_NESTING: u32 = 100;
 
-/// For whom it is written, and within how many components.
+/// The target compiler and the current component nesting depth.
 #[derive(Clone, Copy)]
 struct Context {
     tier: Tier,
     nesting: u32,
 }
 
-/// Writes what it reads, with checks.
+/// Copies its input to the output and inserts checks.
 type Rewrite = fn(BinaryReader<'_>, Context, &mut Vec<u8>) -> Result<()>;
 
-/// The same component, with the checks that this compiler leaves out. Nothing is validated.
+/// Returns the component with the checks that `tier` omits. Does not validate it.
 ///
 /// # Errors
-/// When its sections or instructions cannot be read, or lie too deep.
+/// Fails if sections or instructions cannot be parsed or are nested too deeply.
 pub(super) fn with_checks(bytes: &[u8], tier: Tier) -> Result<Vec<u8>> {
     let mut checked = Vec::with_capacity(bytes.len());
     component(BinaryReader::new(bytes, 0), Context { tier, nesting: 0 }, &mut checked).map(|()| checked)
@@ -53,7 +54,7 @@ pub(super) fn with_checks(bytes: &[u8], tier: Tier) -> Result<Vec<u8>> {
 
 fn component(from: BinaryReader<'_>, at: Context, to: &mut Vec<u8>) -> Result<()> {
     if at.nesting == MAX_NESTING {
-        bail!("components are nested more than {MAX_NESTING} deep");
+        bail!("components are nested more than {MAX_NESTING} levels deep");
     }
     let at = Context { nesting: at.nesting + 1, ..at };
     sections(from, &[(CORE_MODULE, module), (COMPONENT, component)], at, to)
@@ -80,7 +81,7 @@ fn sections(
     Ok(())
 }
 
-/// Rewrites what begins with its size.
+/// Rewrites a size-prefixed item.
 fn sized(from: &mut BinaryReader<'_>, rewrite: Rewrite, at: Context, to: &mut Vec<u8>) -> Result<()> {
     let mut content = Vec::new();
     rewrite(from.read_reader()?, at, &mut content)?;
@@ -94,7 +95,7 @@ fn as_it_is(mut from: BinaryReader<'_>, _: Context, to: &mut Vec<u8>) -> Result<
 }
 
 fn code(mut from: BinaryReader<'_>, at: Context, to: &mut Vec<u8>) -> Result<()> {
-    // How many functions it says there are.
+    // The declared number of functions.
     from.read_var_u32()?.encode(to);
     while !from.eof() {
         sized(&mut from, function, at, to)?;
@@ -127,11 +128,11 @@ fn function(mut from: BinaryReader<'_>, at: Context, to: &mut Vec<u8>) -> Result
     as_it_is(from, at, to)
 }
 
-/// Whether an instruction within so many blocks may leave its function for the one that has called it.
+/// Returns whether an instruction at block depth `depth` can return to the caller.
 fn may_return(operator: &Operator<'_>, depth: u32) -> Result<bool> {
     Ok(match operator {
         Operator::Return | Operator::Throw { .. } | Operator::ThrowRef => true,
-        // What is called may be an import, which checks nothing.
+        // The callee may be an import, which has no epoch check.
         Operator::ReturnCall { .. }
         | Operator::ReturnCallIndirect { .. }
         | Operator::ReturnCallRef { .. } => true,
@@ -149,7 +150,8 @@ fn may_return(operator: &Operator<'_>, depth: u32) -> Result<bool> {
     })
 }
 
-/// Whether it allocates on the garbage-collected heap. When that is nearly full, every allocation copies all of it.
+/// Returns whether an instruction allocates on the garbage-collected heap. When the heap is nearly full,
+/// every allocation copies all of it.
 fn may_collect(operator: &Operator<'_>) -> bool {
     matches!(
         operator,
@@ -164,7 +166,7 @@ fn may_collect(operator: &Operator<'_>) -> bool {
     )
 }
 
-/// Whether it takes as long as an operand says.
+/// Returns whether the run time of an instruction depends on a length operand.
 fn is_bulk(operator: &Operator<'_>) -> bool {
     matches!(
         operator,

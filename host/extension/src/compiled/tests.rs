@@ -19,16 +19,16 @@ fn fails(script: &str, timeout: Duration, because: &str) {
 }
 
 #[test]
-fn each_end_of_a_child_has_its_sentence() {
+fn each_exit_cause_has_its_own_error() {
     fails("echo 'bad magic' >&2; exit 3", CHILD_TIMEOUT, "not a valid component: bad magic");
-    fails("kill -KILL $$", CHILD_TIMEOUT, "the compiler was killed");
+    fails("kill -KILL $$", CHILD_TIMEOUT, "the compiler process was killed");
     fails("exit 7", CHILD_TIMEOUT, "ended with exit status: 7");
     fails("exec cat < /dev/zero", Duration::from_millis(200), "longer than 0 s");
 }
 
-/// Tests nothing: it is a child of the test after the next.
+/// Child process for `reports_cpu_and_memory_limits`. It is not a test itself.
 #[test]
-fn works_for_ever() {
+fn child_spins_forever() {
     if std::env::var_os(child::CHILD).is_some() {
         child::limit_self(&limits(1)).unwrap();
         loop {
@@ -37,9 +37,9 @@ fn works_for_ever() {
     }
 }
 
-/// As is this.
+/// Child process for `reports_cpu_and_memory_limits`. It is not a test itself.
 #[test]
-fn takes_too_much_memory() {
+fn child_exhausts_memory() {
     if std::env::var_os(child::CHILD).is_some() {
         child::limit_self(&limits(CHILD_CPU_SECONDS)).unwrap();
         std::hint::black_box(Vec::<u8>::with_capacity(CHILD_MEMORY as usize));
@@ -47,10 +47,10 @@ fn takes_too_much_memory() {
 }
 
 #[test]
-fn too_much_processor_time_or_memory_is_told_as_that() {
+fn reports_cpu_and_memory_limits() {
     for (child, because) in [
-        ("compiled::tests::works_for_ever", "too large: compiling it took more than 60 s of processor time"),
-        ("compiled::tests::takes_too_much_memory", "more than 1024 MiB of memory"),
+        ("compiled::tests::child_spins_forever", "too large: compilation took more than 60 s of CPU time"),
+        ("compiled::tests::child_exhausts_memory", "more than 1024 MiB of memory"),
     ] {
         let input = (&b""[..], "nowhere".as_ref());
         let ended = run(&this_program_with(child), Task::Winch, input, CHILD_TIMEOUT, &Ender::default());
@@ -60,7 +60,7 @@ fn too_much_processor_time_or_memory_is_told_as_that() {
 }
 
 #[test]
-fn a_child_that_nobody_waits_for_is_as_nice_as_can_be_and_weir_is_not() {
+fn background_child_has_lowest_priority_and_parent_is_unaffected() {
     let own = || rustix::process::getpriority_process(None).unwrap();
     let before = own();
     let ended =
@@ -68,7 +68,7 @@ fn a_child_that_nobody_waits_for_is_as_nice_as_can_be_and_weir_is_not() {
     assert_eq!((&ended.unwrap().output[..], own()), (&b"19\n"[..], before));
 }
 
-/// A compiler whose children are this program, and where it keeps what they make.
+/// Returns a compiler that uses this test binary as its child, a runtime and the cache directory.
 fn compiler(winch_from: usize) -> (Compiler, Runtime, tempfile::TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let cache = Cache::open(&folder.path().join("compiled")).unwrap();
@@ -91,15 +91,15 @@ fn files(folder: &tempfile::TempDir) -> Vec<PathBuf> {
     fs::read_dir(folder.path().join("compiled")).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
-/// The guest accepts the first message of an instance only.
+/// The guest accepts only the first message of each instance.
 #[test]
-fn an_instance_goes_on_with_better_code_between_two_batches() {
+fn instance_tiers_up_between_batches() {
     let (compiler, runtime, folder) = compiler(0);
     let bytes = guest("misbehaving.wasm");
     let (loaded, tier) = compiler.opened(&runtime, &bytes);
     assert_eq!(tier, Tier::Winch);
     let compiled_by = || loaded.compiled_by().unwrap();
-    assert_eq!((compiled_by().by, compiled_by().note.as_deref()), ("winch", Some("cranelift is compiling")));
+    assert_eq!((compiled_by().by, compiled_by().note.as_deref()), ("winch", Some("compiling with Cranelift")));
     let (mut warm, fields) = filter(&loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
     messages.row().property("do", "first");
@@ -112,28 +112,28 @@ fn an_instance_goes_on_with_better_code_between_two_batches() {
     let better = compiler.best(&runtime, &bytes, &sha256(&bytes), &Ender::default()).unwrap();
     loaded.code().replace(&better).unwrap();
     assert_eq!((compiled_by().by, compiled_by().note), ("cranelift", None));
-    assert_eq!(judged(), [Accept, Reject], "the instance is a new one");
-    assert_eq!(judged(), [Reject, Reject], "and stays");
-    assert_eq!(files(&folder).len(), 1, "Winch's code is not kept any longer");
-    assert_eq!(compiler.opened(&runtime, &bytes).1, Tier::Cranelift, "it is found compiled");
+    assert_eq!(judged(), [Accept, Reject], "the instance was replaced");
+    assert_eq!(judged(), [Reject, Reject], "the new instance is reused");
+    assert_eq!(files(&folder).len(), 1, "the Winch code is removed from the cache");
+    assert_eq!(compiler.opened(&runtime, &bytes).1, Tier::Cranelift, "the Cranelift code is cached");
     assert_eq!(compiler.counted(), [2, 1, 0]);
 }
 
 #[test]
-fn cranelift_follows_by_itself() {
+fn tier_up_runs_automatically() {
     let bench = Bench::with(|options| options.winch_from = 0);
     for (name, by) in [("even.wasm", "cranelift"), ("any-lister.wasm", "cranelift")] {
         let loaded = bench.component(&guest(name), PATIENT).unwrap();
-        until("Cranelift's code", || loaded.compiled_by().unwrap().by == by);
+        until("the Cranelift code", || loaded.compiled_by().unwrap().by == by);
     }
     let figures = bench.loader.figures();
     assert_eq!((figures.compilations, figures.found_compiled, figures.damaged), (4, 0, 0));
     assert!(figures.compiling > Duration::ZERO);
 }
 
-/// Here it never ends.
+/// The background compilation in this test never finishes.
 #[test]
-fn a_loader_that_goes_ends_what_is_compiled_behind() {
+fn dropping_the_loader_cancels_tier_up() {
     let bench = Bench::with(|options| {
         options.winch_from = 0;
         let script = "[ $WEIR_CHILD = behind ] && exec cat < /dev/zero; exec \"$0\" \"$@\"";
@@ -150,9 +150,9 @@ fn a_loader_that_goes_ends_what_is_compiled_behind() {
     assert_eq!(judge(&mut *filter, &messages).unwrap(), [Verdict::Accept]);
 }
 
-/// Winch has no tail calls, and no garbage collection.
+/// Winch supports neither tail calls nor garbage collection.
 #[test]
-fn what_winch_cannot_do_is_done_by_cranelift() {
+fn falls_back_to_cranelift_for_features_winch_lacks() {
     let (compiler, runtime, _folder) = compiler(0);
     for name in ["has-tail-calls", "has-garbage-collection"] {
         let (loaded, tier) = compiler.opened(&runtime, &text(name));
@@ -167,7 +167,7 @@ fn what_winch_cannot_do_is_done_by_cranelift() {
 }
 
 #[test]
-fn an_invalid_component_is_told_by_offsets_of_its_own() {
+fn validation_error_uses_original_offsets() {
     let (compiler, runtime, _folder) = compiler(0);
     let long = "nop ".repeat(1000);
     let bytes =
@@ -177,7 +177,7 @@ fn an_invalid_component_is_told_by_offsets_of_its_own() {
 }
 
 #[test]
-fn components_lie_within_each_other_only_so_deep() {
+fn component_nesting_is_limited() {
     use wasm_encoder::Encode as _;
     let (compiler, runtime, _folder) = compiler(0);
     let empty = b"\0asm\x0d\0\x01\0";
@@ -187,11 +187,11 @@ fn components_lie_within_each_other_only_so_deep() {
         outer
     });
     let error = compiler.first(&runtime, &nested, "00").err().unwrap().to_string();
-    assert!(error.contains("nested more than 100 deep"), "{error}");
+    assert!(error.contains("nested more than 100 levels deep"), "{error}");
 }
 
 #[test]
-fn code_that_cannot_be_kept_is_used_all_the_same() {
+fn code_is_usable_when_caching_fails() {
     let (compiler, runtime, folder) = compiler(usize::MAX);
     fs::remove_dir(folder.path().join("compiled")).unwrap();
     compiler.opened(&runtime, &text("accepts-everything"));
@@ -205,29 +205,29 @@ fn small_components_are_compiled_once() {
 }
 
 #[test]
-fn kept_code_that_is_damaged_or_foreign_is_made_again() {
+fn corrupt_or_mismatched_cache_files_are_recompiled() {
     let (compiler, runtime, folder) = compiler(usize::MAX);
     let (bytes, other) = (text("accepts-everything"), text("grows-in-judge"));
     compiler.opened(&runtime, &bytes);
-    let [place] = &files(&folder)[..] else { panic!("one file") };
+    let [place] = &files(&folder)[..] else { panic!("expected one cache file") };
     let mut damaged = fs::read(place).unwrap();
     *damaged.last_mut().unwrap() ^= 1;
     fs::write(place, damaged).unwrap();
     compiler.opened(&runtime, &bytes);
     assert_eq!(compiler.counted(), [2, 0, 1]);
     compiler.opened(&runtime, &bytes);
-    assert_eq!(compiler.counted(), [2, 1, 1], "it is whole again");
+    assert_eq!(compiler.counted(), [2, 1, 1], "the cache file was repaired");
 
     compiler.opened(&runtime, &other);
     let foreign = files(&folder).into_iter().find(|path| path != place).unwrap();
     fs::copy(place, &foreign).unwrap();
     let (loaded, _) = compiler.opened(&runtime, &other);
-    assert_eq!(loaded.description().class.as_str(), "demo.GrowsInJudge", "not the other one's code");
+    assert_eq!(loaded.description().class.as_str(), "demo.GrowsInJudge", "the other artifact's code is not used");
     assert_eq!(compiler.counted(), [4, 1, 2]);
 }
 
 #[test]
-fn code_is_kept_for_an_engine_and_a_processor() {
+fn cache_key_depends_on_engine_and_cpu_features() {
     let runtime = Runtime::new();
     let keys = [Tier::Winch, Tier::Cranelift].map(|tier| key_of(runtime.engine(tier).unwrap()));
     assert_ne!(keys[0], keys[1]);
@@ -235,7 +235,7 @@ fn code_is_kept_for_an_engine_and_a_processor() {
     let mut config = wasmtime::Config::new();
     config.concurrency_support(false).epoch_interruption(true).wasm_backtrace_max_frames(None);
     let with_its_features = key_of(&Engine::new(&config).unwrap());
-    // A named target is a processor of its family with no more than what all of them have.
+    // An explicit target enables only the baseline features of the architecture.
     config.target(&format!("{}-unknown-linux-gnu", std::env::consts::ARCH)).unwrap();
     assert_ne!(key_of(&Engine::new(&config).unwrap()), with_its_features);
 }

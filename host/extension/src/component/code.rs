@@ -1,5 +1,5 @@
-//! The code of a component: what instances are made from, and its replacement by better code of the same
-//! bytes while it is in use.
+//! The code of a loaded component: instantiation, and replacement by optimized code while the component is in
+//! use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,36 +19,36 @@ use crate::filter::{Broke, BrokeKind};
 use crate::message::Field;
 use crate::said::Speaker;
 
-/// The code in force of an opened component. Shared by its instances.
+/// The active code of a loaded component, shared by its instances.
 pub(crate) struct Code {
     linked: ArcSwap<Linked>,
     cost: Arc<Cost>,
     speaker: Speaker,
     limits: Limits,
-    /// Why Winch's code stays.
+    /// The reason why the Winch code will not be replaced.
     stays: Mutex<Option<String>>,
 }
 
-/// A component whose imports are all decided, and what instances of it need.
+/// A component with all imports resolved, and the resources that its instances need.
 pub(super) struct Linked {
     pub(super) pre: InstancePre<State>,
     pub(super) cost: Arc<Cost>,
     pub(super) ticker: Arc<Ticker>,
     pub(super) exports: Exports,
-    /// Who its instances are in the log.
+    /// Identifies the instances in the guest log.
     pub(super) speaker: Speaker,
     pub(super) tier: Tier,
-    /// There is better code now: looked at once a call.
+    /// Set when optimized code is available. Checked once per call.
     pub(super) superseded: AtomicBool,
 }
 
-/// What an instance is made from, and can be made from again.
+/// The code and configuration of an instance, from which it can be recreated.
 #[derive(Clone)]
 pub(super) struct Origin {
     pub(super) code: Arc<Code>,
     pub(super) linked: Arc<Linked>,
     pub(super) config: Arc<str>,
-    /// An instance could not be made from better code: the one that there is goes on.
+    /// Set if instantiating the optimized code failed. The existing instance then stays in use.
     pub(super) settled: bool,
 }
 
@@ -58,12 +58,12 @@ impl Code {
         Self { linked: ArcSwap::from_pointee(linked), cost, speaker, limits, stays: Mutex::default() }
     }
 
-    /// What it takes, whichever compiler made it.
+    /// Returns the resource use, summed over both tiers.
     pub(crate) fn cost(&self) -> &Arc<Cost> {
         &self.cost
     }
 
-    /// The class that it is of.
+    /// Returns the class name.
     pub(crate) fn class(&self) -> &str {
         &self.speaker.class
     }
@@ -76,25 +76,25 @@ impl Code {
         self.linked.load_full()
     }
 
-    /// Puts other code of the same bytes in force. Instances notice at their next call.
+    /// Activates other code compiled from the same artifact. Instances switch to it on their next call.
     ///
     /// # Errors
-    /// When it does not describe itself as the code before it does.
+    /// Fails if the new code does not describe itself like the previous code.
     pub(crate) fn replace(&self, component: &Component) -> Result<(), OpenError> {
         let before = self.linked();
         let (ticker, speaker, cost) = (before.ticker.clone(), self.speaker.clone(), self.cost.clone());
         let linked = Linked::new(component, Tier::Cranelift, ticker, &self.limits, speaker, cost)?;
         let described = linked.describe(&self.limits)?;
         if described.class.as_str() != self.class() {
-            return Err(OpenError(format!("it declares class {} as compiled anew", described.class)));
+            return Err(OpenError(format!("the recompiled component declares a different class, {}", described.class)));
         }
         self.linked.store(Arc::new(linked));
         before.superseded.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Notes that there will be no better code.
-    pub(crate) fn stays(&self, reason: String) {
+    /// Records why no optimized code will follow.
+    pub(crate) fn abandon_tier_up(&self, reason: String) {
         *self.stays.lock() = Some(reason);
     }
 
@@ -102,13 +102,13 @@ impl Code {
         let tier = self.linked().tier;
         let note = match (tier, &*self.stays.lock()) {
             (Tier::Cranelift, _) => None,
-            (Tier::Winch, None) => Some("cranelift is compiling".to_owned()),
-            (Tier::Winch, Some(reason)) => Some(format!("cranelift's is not to be had: {reason}")),
+            (Tier::Winch, None) => Some("compiling with Cranelift".to_owned()),
+            (Tier::Winch, Some(reason)) => Some(format!("Cranelift code is unavailable: {reason}")),
         };
         CompiledBy { by: tier.as_str(), note }
     }
 
-    /// An instance that has taken its configuration, and the fields that it will read.
+    /// Creates and configures an instance. Also returns the fields that it will read.
     pub(super) fn configured(self: &Arc<Self>, config: &str) -> Result<(Guest, Origin, Vec<Field>), Broke> {
         let linked = self.linked();
         let mut guest = linked.instantiate(&self.limits)?;
@@ -126,20 +126,19 @@ impl Code {
 }
 
 impl Origin {
-    /// Whether there is better code than an instance's, to go on with between two calls.
+    /// Returns whether the instance should switch to optimized code before its next call.
     #[inline]
     pub(super) fn is_superseded(&self) -> bool {
         self.linked.superseded.load(Ordering::Relaxed) && !self.settled
     }
 
-    /// What goes on in place of an instance, made from the better code. If it cannot be made, that is told
-    /// and not tried again.
+    /// Creates a replacement instance from the optimized code. A failure is logged and not retried.
     #[cold]
     pub(super) fn better<T>(&mut self, make: impl FnOnce(&Arc<Code>, &str) -> Result<T, Broke>) -> Option<T> {
         match make(&self.code, &self.config) {
-            Ok(better) => Some(better),
+            Ok(instance) => Some(instance),
             Err(broke) => {
-                warn!(class = self.code.class(), %broke, "an instance goes on with Winch's code");
+                warn!(class = self.code.class(), %broke, "cannot instantiate the Cranelift code; the instance continues with Winch code");
                 self.settled = true;
                 None
             }
@@ -148,11 +147,10 @@ impl Origin {
 }
 
 impl Linked {
-    /// Decides the imports of a component.
+    /// Resolves the imports of a component.
     ///
     /// # Errors
-    /// When it has other exports or imports than the contract, or needs more than the limits from the
-    /// start.
+    /// Fails if its imports or exports do not match the contract, or its initial size exceeds the limits.
     pub(super) fn new(
         component: &Component,
         tier: Tier,
@@ -174,7 +172,7 @@ impl Linked {
         store.limiter(|state| &mut state.limiter);
         store.set_hostcall_fuel(limits::HOST_CALL_BYTES);
         store.set_max_component_handles(limits::HANDLES);
-        // Instantiating runs the guest's start functions.
+        // Instantiation runs the guest's start functions.
         Allowance::watch(&mut store);
         Allowance::begin(&mut store, CONFIGURE_DEADLINE.max(limits.deadline));
         match self.pre.instantiate(&mut store) {
@@ -190,13 +188,13 @@ impl Linked {
         let broke = |broke: Broke| {
             OpenError(match broke.kind {
                 BrokeKind::Deadline => {
-                    format!("describe did not end within {} s", DESCRIBE_DEADLINE.as_secs())
+                    format!("describe did not return within {} s", DESCRIBE_DEADLINE.as_secs())
                 }
-                kind => format!("describe broke ({kind}): {}", broke.reason),
+                kind => format!("describe failed ({kind}): {}", broke.reason),
             })
         };
         let mut guest = self.instantiate(limits).map_err(|error| {
-            OpenError(format!("no instance of it could be made ({}): {}", error.kind, error.reason))
+            OpenError(format!("cannot instantiate the component ({}): {}", error.kind, error.reason))
         })?;
         let describe = guest.function::<(), (String,)>(&self.exports.describe, "describe").map_err(broke)?;
         let (json,) = guest.call(&describe, (), DESCRIBE_DEADLINE).map_err(broke)?;

@@ -1,9 +1,9 @@
-//! Writes a batch as columns: the one argument of a component's `judge`. The layout is described in
-//! `wit/weir.wit`.
+//! Columnar encoding of a batch, which is the argument of a component's `judge`. `wit/weir.wit` describes the
+//! layout.
 //!
-//! All of it is safe code and one pass: a column is written where the last one ended, into a buffer
-//! that is kept, and is written again if its bytes turned out to be more than foreseen. One that was filled in
-//! this form already, and of which all rows are asked for, is copied as a whole.
+//! The encoder is safe code and makes one pass. Each column is written after the previous one in a reused
+//! buffer, and is rewritten if its size was underestimated. A column that is already in this layout is copied
+//! whole if all rows are requested.
 
 use weir_plugin_api::native::{Slot, Value};
 
@@ -13,47 +13,47 @@ use crate::message::{Absent, CellKind, Column as Cells, Field, Mapping, Messages
 #[cfg(test)]
 mod tests;
 
-/// A payload up to this size lies in its column; a larger one is asked for by the filters that need it.
+/// Payloads up to this size are stored in their column. A filter fetches larger ones on demand.
 pub(super) const INLINE_PAYLOAD: usize = 4 << 10;
 
-/// The most bytes that a batch may have. Offsets have 32 bits, and a guest has to hold it all.
+/// Maximum size of an encoded batch. Offsets are 32 bits, and the guest must hold the whole batch in memory.
 const MAX_BATCH: usize = 64 << 20;
 
-/// Of the layout's version, of its header and of a column's descriptor.
+/// Layout version, header size and column descriptor size.
 const LAYOUT: u16 = 1;
 const HEADER: usize = 16;
 const DESCRIPTOR: usize = 16;
 
-/// Flags of a column.
+/// Column flags.
 const CONSTANT: u8 = 1;
 const ALL_PRESENT: u8 = 2;
 
-/// The columns of one instance's batches, and the buffer they are written to.
+/// Encodes the batches of one instance into a reused buffer.
 pub(super) struct Columns {
     columns: Vec<Column>,
-    /// As long as the longest batch so far was foreseen to be.
+    /// Sized for the largest estimate so far.
     buffer: Vec<u8>,
 }
 
 struct Column {
-    /// Place in what the filter reads.
+    /// Index in the filter's field list.
     slot: u16,
     kind: CellKind,
     source: Source,
-    /// Bytes of a row, as foreseen from the batches before.
+    /// Estimated bytes per row, based on earlier batches.
     foreseen: usize,
 }
 
-/// Where a column's cells come from.
+/// The source of a column's cells.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Cells,
-    /// As above, and mostly one and the same text for a whole batch.
+    /// Like `Cells`, but usually the same text for the whole batch.
     Shared,
     Payloads,
 }
 
-/// What a column's descriptor says.
+/// The contents of a column descriptor.
 struct Described {
     flags: u8,
     presence: usize,
@@ -62,7 +62,7 @@ struct Described {
     end: usize,
 }
 
-/// The room that was left is not enough.
+/// The column does not fit in the buffer.
 struct Full;
 
 impl Columns {
@@ -85,10 +85,10 @@ impl Columns {
         Self { columns: fields.iter().enumerate().map(column).collect(), buffer: vec![0; HEADER] }
     }
 
-    /// Writes `rows` of `messages`. Fields that the batch has no cells for have no column.
+    /// Encodes `rows` of `messages`. Fields that the batch lacks get no column.
     ///
     /// # Errors
-    /// [`BrokeKind::Memory`] for a batch of more than [`MAX_BATCH`] bytes.
+    /// Returns [`CallFailureKind::Memory`] if the batch exceeds [`MAX_BATCH_BYTES`].
     pub(super) fn write(
         &mut self,
         messages: &Messages<'_>,
@@ -104,7 +104,7 @@ impl Columns {
             let mut room =
                 Some(column.room(messages.column(place), rows.len())).filter(|room| at + room <= MAX_BATCH);
             let described = loop {
-                // What was foreseen was too little, or too much: what it takes, then.
+                // If the estimate was too small or exceeds the limit, compute the exact size.
                 let room = room.take().unwrap_or_else(|| column.need(messages, rows, place));
                 if at + room > MAX_BATCH {
                     return Err(too_large(rows.len()));
@@ -128,7 +128,7 @@ impl Columns {
     }
 }
 
-/// A length or an offset: all of them are at most [`MAX_BATCH`].
+/// Narrows a length or offset, which is at most [`MAX_BATCH_BYTES`].
 #[inline(always)]
 fn short(length: usize) -> u32 {
     length as u32
@@ -141,12 +141,12 @@ fn padded(length: usize) -> usize {
 fn too_large(n: usize) -> Broke {
     Broke {
         kind: BrokeKind::Memory,
-        reason: format!("the fields that it reads of {n} messages have more than {MAX_BATCH} bytes"),
+        reason: format!("the fields that the filter reads from {n} messages exceed the limit of {MAX_BATCH} bytes"),
     }
 }
 
 impl Column {
-    /// What a column of `n` cells is foreseen to take.
+    /// Estimates the size of a column of `n` cells.
     fn room(&self, cells: &Cells<'_>, n: usize) -> usize {
         match cells {
             Cells::Texts(texts) if texts.ends().len() == n => room(n, texts.data().len()),
@@ -155,7 +155,7 @@ impl Column {
         }
     }
 
-    /// What it takes.
+    /// Computes the size that the column needs.
     fn need(&self, messages: &Messages<'_>, rows: &[u32], place: usize) -> usize {
         let bytes: usize = match (self.source, messages.column(place)) {
             (Source::Payloads, _) => rows
@@ -181,7 +181,7 @@ impl Column {
         place: usize,
     ) -> Result<Described, Full> {
         let n = rows.len();
-        // Rows ascend, so as many as there are means all of them.
+        // Rows are strictly ascending, so an equal count means all rows.
         let all = n == messages.len();
         let described = match (self.source, messages.column(place)) {
             (Source::Payloads, _) => {
@@ -208,8 +208,7 @@ impl Column {
                 self.write_slots(buffer, at, n, rows.iter().map(slot))?
             }
         };
-        // The largest of late, which a large one leaves behind step by step; a batch that has more is written
-        // twice.
+        // The estimate is a decaying maximum. A batch that exceeds it is written twice.
         let per_row = (described.end - at) / n;
         self.foreseen = per_row.min(INLINE_PAYLOAD).max(self.foreseen - self.foreseen / 8);
         Ok(described)
@@ -250,7 +249,7 @@ impl Column {
     }
 }
 
-/// What a column of `n` cells takes that have so many bytes.
+/// Returns the size of a column of `n` cells with `bytes` bytes of data.
 fn room(n: usize, bytes: usize) -> usize {
     presence_len(n) + offsets_len(n) + padded(bytes) + 64
 }
@@ -280,7 +279,7 @@ fn number(cell: &Slot<'_>) -> Option<i64> {
     }
 }
 
-/// The bytes of one cell, if it has any.
+/// Returns the bytes of a cell, if it has any.
 fn cell_bytes<'c>(cells: &'c Cells<'c>, row: u32) -> Option<&'c [u8]> {
     match cells {
         Cells::Slots(slots) => slots.get(row as usize).and_then(bytes),
@@ -289,13 +288,13 @@ fn cell_bytes<'c>(cells: &'c Cells<'c>, row: u32) -> Option<&'c [u8]> {
     }
 }
 
-/// The value that all cells share, if they borrow the very same bytes.
+/// Returns the common value if all cells point to the same bytes.
 fn shared<'c>(mut cells: impl Iterator<Item = Option<&'c [u8]>>) -> Option<&'c [u8]> {
     let first = cells.next()??;
     cells.all(|cell| cell.is_some_and(|cell| std::ptr::eq(cell, first))).then_some(first)
 }
 
-/// Presence, offsets, data; presence is written only if a cell is missing.
+/// Writes the presence, offset and data sections. Presence is written only if a cell is missing.
 #[inline(always)]
 fn write_bytes<'c>(
     buffer: &mut [u8],
@@ -332,7 +331,7 @@ fn write_bytes<'c>(
     Ok(Described { flags, presence, offsets, data, end: padded(data + end) }).and_then(|d| within(buffer, d))
 }
 
-/// A column that lies there as it is sent.
+/// Copies a text column that is already in the encoded layout.
 fn write_texts(buffer: &mut [u8], at: usize, texts: &Texts) -> Result<Described, Full> {
     let n = texts.ends().len();
     let offsets = at + if texts.absent().any() { presence_len(n) } else { 0 };
@@ -348,7 +347,7 @@ fn write_texts(buffer: &mut [u8], at: usize, texts: &Texts) -> Result<Described,
     Ok(Described { flags, presence, offsets, data, end })
 }
 
-/// The same of numbers.
+/// Copies a number column that is already in the encoded layout.
 fn write_all_numbers(buffer: &mut [u8], at: usize, numbers: &Numbers) -> Described {
     let n = numbers.data().len();
     let data = at + if numbers.absent().any() { presence_len(n) } else { 0 };
@@ -358,7 +357,7 @@ fn write_all_numbers(buffer: &mut [u8], at: usize, numbers: &Numbers) -> Describ
     Described { flags, presence, offsets: 0, data, end }
 }
 
-/// Gives back the column's flags, and where the section is if there is one.
+/// Writes the presence section, if there is one. Returns the column flags and the section offset.
 fn write_absent(section: &mut [u8], at: usize, absent: &Absent) -> (u8, usize) {
     if section.is_empty() {
         return (ALL_PRESENT, 0);
@@ -407,7 +406,7 @@ fn write_presence(presence: &mut [u8], present: impl Iterator<Item = bool>) {
     }
 }
 
-/// Checks that a column's padding has room too.
+/// Checks that the column's padding also fits.
 fn within(buffer: &[u8], described: Described) -> Result<Described, Full> {
     if described.end <= buffer.len() { Ok(described) } else { Err(Full) }
 }

@@ -1,4 +1,4 @@
-//! A component that judges messages.
+//! Message filter backed by a component.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::artifact::Limits;
 use crate::filter::{Broke, BrokeKind, MessageFilter, Verdict};
 use crate::message::{Field, Mapping, Messages};
 
-/// Such a function takes a batch of any lifetime: wasmtime has made its type so.
+/// The guest's `judge` export. Despite the `'static`, wasmtime accepts a batch of any lifetime.
 pub(super) type Judge = TypedFunc<(&'static [u8],), (Result<Vec<u8>, String>,)>;
 
 pub(super) struct ComponentFilter {
@@ -23,7 +23,7 @@ pub(super) struct ComponentFilter {
     reads_payload: bool,
 }
 
-/// An instance, and what it is made from.
+/// A filter instance and the source from which it can be recreated.
 struct Made {
     guest: Guest,
     judge: Judge,
@@ -36,11 +36,11 @@ impl Made {
         if found != fields {
             return Err(Broke {
                 kind: BrokeKind::BadAnswer,
-                reason: "it reads other fields than it did with this configuration before".into(),
+                reason: "the filter declared different fields than it did earlier for the same configuration".into(),
             });
         }
         let Some(judge) = &origin.linked.exports.judge else {
-            return Err(Broke { kind: BrokeKind::Error, reason: format!("{} is no filter", code.class()) });
+            return Err(Broke { kind: BrokeKind::Error, reason: format!("{} is not a filter", code.class()) });
         };
         let judge = guest.function(judge, "judge")?;
         Ok(Self { guest, judge, origin })

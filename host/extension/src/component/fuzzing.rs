@@ -1,4 +1,4 @@
-//! What the fuzz targets of `testing/fuzz.rs` reach of this folder.
+//! Entry points into this module for the fuzz targets in `testing/fuzz.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) fn verdicts(answer: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> 
     super::verdicts::read(answer, n, verdicts)
 }
 
-/// The batch that a guest is given for these messages.
+/// Returns the encoded batch that a guest receives for these messages.
 pub(crate) fn batch(fields: &[Field], messages: &Messages<'_>) -> Vec<u8> {
     let rows: Vec<u32> = (0..).take(messages.len()).collect();
     let mut mapping = None;
@@ -28,11 +28,11 @@ pub(crate) fn batch(fields: &[Field], messages: &Messages<'_>) -> Vec<u8> {
     Columns::new(fields).write(messages, &rows, mapping).unwrap().to_vec()
 }
 
-/// A guest that is given batches past the host's own writer.
+/// A guest that receives raw batches, bypassing the host's encoder.
 pub(crate) struct Raw {
     code: Arc<Code>,
     instance: Option<(Guest, Judge)>,
-    /// Holds the clock.
+    /// Keeps the ticker running.
     _runtime: Runtime,
 }
 
@@ -47,8 +47,8 @@ impl Raw {
         Self { code: Arc::new(Code::new(linked, LIMITS)), instance: None, _runtime: runtime }
     }
 
-    /// Has a batch judged; an instance that broke is thrown away. Gives back whether it was judged.
-    pub(crate) fn judge(&mut self, batch: &[u8]) -> bool {
+    /// Evaluates a batch and returns whether the call succeeded. A failed instance is discarded.
+    pub(crate) fn evaluate(&mut self, batch: &[u8]) -> bool {
         let (mut guest, judge) = self.instance.take().unwrap_or_else(|| {
             let (mut guest, origin, _) = self.code.configured("{}").unwrap();
             let judge = guest.function(origin.linked.exports.judge.as_ref().unwrap(), "judge").unwrap();

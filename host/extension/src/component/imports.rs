@@ -1,6 +1,7 @@
-//! What a component may call: its log, payloads and topic sets. Of WASI, its output is logged and its
-//! environment is empty, it gets seeds for its hash tables and, if that is granted, the time; the rest can be imported
-//! and traps when it is called.
+//! Host functions available to components: logging, payloads, topic sets and a subset of WASI.
+//!
+//! Standard output and error go to the guest log, the environment is empty, hash table seeds are provided,
+//! and clocks are readable if granted. All other WASI functions can be imported but trap when called.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -21,7 +22,7 @@ use super::ticker::{Allowance, BETWEEN_LOOKS};
 use crate::artifact::{Grant, Grants, OpenError};
 use crate::said::{self, MAX_LINE, Speaker, one_line};
 
-/// The interfaces of the contract. Linking and look-up go by semantic version, both ways.
+/// The interfaces of the contract. Imports and exports are both matched by semantic version.
 pub(super) const META: &str = "weir:extension/meta@1.0.0";
 pub(super) const FILTER: &str = "weir:extension/filter@1.0.0";
 pub(super) const LISTER: &str = "weir:extension/lister@1.0.0";
@@ -29,26 +30,26 @@ const HOST: &str = "weir:extension/host@1.0.0";
 const TOPICS: &str = "weir:extension/topics@1.0.0";
 const TEXT_FILTER: &str = "weir:extension/filter-text";
 
-/// How the names of WASI's clocks begin, and what somebody does whose component called one.
+/// Name prefix of the WASI clock interfaces, and the hint shown when a component calls one without the grant.
 pub(super) const CLOCKS: &str = "wasi:clocks/";
-pub(super) const HOW_TO_GRANT_THE_CLOCK: &str = "what time it is, a component is told if `grants = [\"clock\"]` \
-    stands in its section of the configuration file";
-/// How the functions of clocks begin that wait.
+pub(super) const HOW_TO_GRANT_THE_CLOCK: &str = "to let the component read the time, add `grants = [\"clock\"]` to its section of the configuration \
+     file";
+/// Name prefix of the clock functions that sleep.
 pub(super) const WAITING: &str = "subscribe-";
-pub(super) const NEVER_WAITS: &str = "whatever a component is granted, it can never wait";
+pub(super) const NEVER_WAITS: &str = "components cannot sleep, regardless of their grants";
 
-/// From when on the monotonic clock counts.
+/// Origin of the monotonic clock.
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// What WASI says can be written at once.
+/// Write size reported by WASI's `check-write`.
 const WRITE_AT_ONCE: u64 = 4096;
 
-/// What the host keeps for one instance.
+/// Host-side state of one instance.
 pub(super) struct State {
     pub(super) limiter: Limiter,
     pub(super) allowance: Allowance,
     log: Log,
-    /// Of the batch that is being judged, if the filter reads payloads.
+    /// Payloads of the batch being evaluated, if the filter reads payloads.
     pub(super) payloads: Vec<Option<Bytes>>,
     pub(super) sets: lister::Sets,
     pub(super) table: ResourceTable,
@@ -68,7 +69,7 @@ impl State {
         }
     }
 
-    /// What ends with a call: unfinished lines, and what was said and refused in the one before it.
+    /// Flushes partial log lines, and forgets the last error and denied growth of the previous call.
     #[inline]
     pub(super) fn end_of_call(&mut self) {
         if self.log.used {
@@ -79,19 +80,19 @@ impl State {
         self.limiter.end_of_call();
     }
 
-    /// The last line of level error in the call that has just ended; a panic's hook writes one.
+    /// Takes the last error-level line of the call that just ended. A panic hook writes such a line.
     pub(super) fn last_words(&mut self) -> Option<String> {
         self.log.last_error.take()
     }
 }
 
-/// The lines of one instance.
+/// Log state of one instance.
 struct Log {
     speaker: Speaker,
-    /// Anything was written since the last end of a call.
+    /// Whether the guest has written anything since the last call ended.
     used: bool,
     last_error: Option<String>,
-    /// What was written without a line feed to standard output and error.
+    /// Unterminated lines on standard output and standard error.
     partial: [Vec<u8>; 2],
 }
 
@@ -100,7 +101,7 @@ impl Log {
         Self { speaker, used: false, last_error: None, partial: [Vec::new(), Vec::new()] }
     }
 
-    /// Something is written: if it is the first in a call, what was said before it is about others.
+    /// Marks the log as used. The first write of a call clears the previous call's last error.
     fn begin(&mut self) {
         if !std::mem::replace(&mut self.used, true) {
             self.last_error = None;
@@ -109,7 +110,8 @@ impl Log {
 
     fn line(&mut self, level: u8, text: &str) {
         self.begin();
-        // The hint at the end of a Rust panic is about the guest's environment, which it has none of.
+        // Skip the note at the end of a Rust panic: it refers to environment variables, which a guest does
+        // not have.
         if level >= 4 && !text.starts_with("note: ") {
             self.last_error = Some(one_line(text));
         }
@@ -145,10 +147,10 @@ impl Log {
     }
 }
 
-/// Decides every import of a component.
+/// Resolves all imports of a component.
 ///
 /// # Errors
-/// When it imports what is neither the contract's nor WASI's, or with another type.
+/// Fails if an import belongs to neither the contract nor WASI, or has the wrong type.
 pub(super) fn link(
     engine: &Engine,
     component: &Component,
@@ -163,14 +165,14 @@ pub(super) fn link(
     }
     let wrong = |error: wasmtime::Error| {
         let error = super::cut(&format!("{error:#}"));
-        OpenError(format!("what it imports has another type than what weir offers: {error}"))
+        OpenError(format!("an import of the component does not match the type that weir provides: {error}"))
     };
     linker.define_unknown_imports_as_traps(component).map_err(wrong)?;
     linker.instantiate_pre(component).map_err(wrong)
 }
 
-/// Defines one imported interface, under the very name that the component has for it: where an exact
-/// name is defined, no other version is looked for.
+/// Defines an imported interface under the exact name that the component uses. Once an exact name is defined,
+/// the linker does not look for other versions.
 pub(super) fn define(
     linker: &mut Linker<State>,
     engine: &Engine,
@@ -188,7 +190,8 @@ pub(super) fn define(
     {
         let (version, name) = (super::cut(version), super::cut(name));
         return Err(OpenError(format!(
-            "it was built for contract {version}, this host speaks 1.x: it imports {name}, expected {ours}"
+            "the component was built for contract version {version}, but this host supports 1.x: it \
+                 imports {name}; expected {ours}"
         )));
     }
     let defined = linker.instance(name).and_then(|mut instance| match ours {
@@ -198,13 +201,13 @@ pub(super) fn define(
     });
     defined.map_err(|error| {
         let (name, error) = (super::cut(name), super::cut(&format!("{error:#}")));
-        OpenError(format!("its import {name} cannot be linked: {error}"))
+        OpenError(format!("cannot link the import {name}: {error}"))
     })
 }
 
 fn unknown(name: &str) -> OpenError {
     let name = super::cut(name);
-    OpenError(format!("it imports {name:?}, which weir does not offer; expected {HOST}, {TOPICS} or wasi:*"))
+    OpenError(format!("the component imports {name:?}, which weir does not provide; expected {HOST}, {TOPICS} or wasi:*"))
 }
 
 type Context<'a> = StoreContextMut<'a, State>;
@@ -220,7 +223,7 @@ fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
             Some(Some(payload)) => Ok(payload.to_vec()),
             Some(None) => Err(format!("message {index} has no payload")),
             None if payloads.is_empty() => {
-                Err("payload is not among the fields that this filter reads".into())
+                Err("the filter did not declare the payload field".into())
             }
             None => Err(format!("there is no message {index} in this batch")),
         };
@@ -229,7 +232,7 @@ fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
     })
 }
 
-/// A time as WASI has it.
+/// The WASI `datetime` record.
 #[derive(ComponentType, Lower)]
 #[component(record)]
 struct DateTime {
@@ -245,15 +248,15 @@ enum Stream {
     Error,
 }
 
-/// An I/O error of WASI; none is ever made.
+/// The WASI I/O error resource. It is never constructed.
 struct IoError;
 
-/// What a WASI stream's readiness is asked with.
+/// The WASI resource for polling a stream's readiness.
 struct Pollable;
 
 #[derive(ComponentType, Lower)]
 #[component(variant)]
-#[expect(dead_code, reason = "the contract's type has cases that writing to a log never meets")]
+#[expect(dead_code, reason = "WASI defines error cases that cannot occur when writing to the log")]
 enum StreamError {
     #[component(name = "last-operation-failed")]
     LastOperationFailed(Resource<IoError>),
@@ -261,7 +264,7 @@ enum StreamError {
     Closed,
 }
 
-/// Handles of the two streams; they live as long as the instance.
+/// Handles of standard output and standard error. They live as long as the instance.
 const OUTPUT: u32 = 1;
 const ERROR: u32 = 2;
 
@@ -269,8 +272,8 @@ fn stream(handle: &Resource<Stream>) -> Stream {
     if handle.rep() == ERROR { Stream::Error } else { Stream::Output }
 }
 
-/// Captures output, gives an empty environment. A resource that several interfaces share must be the
-/// same in all of them, so it is defined wherever it is named, whatever the interface.
+/// Defines the supported WASI functions. A resource shared by several interfaces must have the same type in
+/// all of them, so it is defined in every interface that names it.
 fn wasi(
     instance: &mut LinkerInstance<'_, State>,
     engine: &Engine,
@@ -318,7 +321,7 @@ fn wasi(
                     Ok((Resource::<Pollable>::new_own(0),))
                 })
         }
-        // A log is always ready. Pollables of clocks cannot be made: that traps.
+        // The log is always ready. Creating a clock pollable traps.
         "wasi:io/poll" => {
             instance
                 .func_wrap("[method]pollable.block", |_: Context<'_>, (_,): (Resource<Pollable>,)| Ok(()))?;
@@ -330,10 +333,10 @@ fn wasi(
             .func_wrap("get-stdout", |_: Context<'_>, (): ()| Ok((Resource::<Stream>::new_own(OUTPUT),))),
         "wasi:cli/stderr" => instance
             .func_wrap("get-stderr", |_: Context<'_>, (): ()| Ok((Resource::<Stream>::new_own(ERROR),))),
-        // A Rust panic reads RUST_BACKTRACE, and its text would be lost if that trapped.
+        // A Rust panic reads RUST_BACKTRACE. Trapping here would lose the panic message.
         "wasi:cli/environment" => instance
             .func_wrap("get-environment", |_: Context<'_>, (): ()| Ok((Vec::<(String, String)>::new(),))),
-        // Neither waits: what a guest could wait with is not there.
+        // Both clocks are read-only: the functions that sleep are not defined.
         "wasi:clocks/wall-clock" if grants.has(Grant::Clock) => {
             instance.func_wrap("now", |_: Context<'_>, (): ()| {
                 let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -344,7 +347,7 @@ fn wasi(
             .func_wrap("now", |_: Context<'_>, (): ()| {
                 Ok((u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX),))
             }),
-        // Every hash table of Rust's std asks for it: what keys collide is not to be known beforehand.
+        // Every Rust `HashMap` requests a seed, so that key collisions are unpredictable.
         "wasi:random/insecure-seed" => instance.func_wrap("insecure-seed", |_: Context<'_>, (): ()| {
             let random = || RandomState::new().build_hasher().finish();
             Ok(((random(), random()),))
@@ -353,24 +356,26 @@ fn wasi(
     }
 }
 
-/// Why a component is not one of ours, from what it exports.
+/// Explains why a component's exports do not match the contract.
 pub(super) fn wrong_world(engine: &Engine, component: &Component) -> String {
     let ty = component.component_type();
     let exports: Vec<&str> = ty.exports(engine).map(|(name, _)| name).collect();
     let ours = |name: &&&str| name.starts_with("weir:extension/");
     if let Some(other) = exports.iter().filter(ours).find(|name| !name.contains("@1.")) {
-        let version = other.split_once('@').map_or("without a version", |(_, version)| version);
+        let version = other.split_once('@').map_or("(none)", |(_, version)| version);
         let (version, other) = (super::cut(version), super::cut(other));
-        return format!("it was built for contract {version}, this host speaks 1.x: it exports {other}");
+        return format!("the component was built for contract version {version}, but this host supports 1.x: it \
+             exports {other}");
     }
     if exports.iter().any(|name| name.starts_with(TEXT_FILTER)) {
-        return format!("it exports {TEXT_FILTER}, which this host does not call yet; expected {FILTER}");
+        return format!("the component exports {TEXT_FILTER}, which this host does not support yet; expected {FILTER}");
     }
     let found = match &exports[..] {
         [] => "nothing".to_owned(),
         some => super::cut(&some.join(", ")),
     };
     format!(
-        "it is a component of another world: it exports {found}; expected {META} and {FILTER} or {LISTER}, with all their functions"
+        "the component implements a different WIT world: it exports {found}; expected {META} and \
+             {FILTER} or {LISTER}, with all their functions"
     )
 }

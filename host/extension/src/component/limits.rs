@@ -1,4 +1,4 @@
-//! What an instance may take: memories together, tables, handles, and bytes a host call may carry.
+//! Resource limits of a component instance: total memory, tables, handles and bytes per host call.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,44 +8,44 @@ use wasmtime::component::Component;
 
 use crate::artifact::{Cost, Limits, OpenError};
 
-/// Core instances of one component. Script guests have about ten.
+/// Maximum number of core instances per component. Guests in scripting languages have about ten.
 const INSTANCES: usize = 64;
 
-/// Memories of one component. Each costs address space even if it is small.
+/// Maximum number of memories per component. Even a small one reserves address space.
 const MEMORIES: usize = 16;
 
-/// Tables of one component.
+/// Maximum number of tables per component.
 const TABLES: usize = 64;
 
-/// Elements of all tables together, 8 to 16 bytes each. Large Rust guests have a few thousand.
+/// Maximum number of elements in all tables, at 8 to 16 bytes each. Large Rust guests have a few thousand.
 const TABLE_ELEMENTS: usize = 100_000;
 
-/// Handles of resources that live at once: topic sets and streams.
+/// Maximum number of live resource handles (topic sets and streams).
 pub(super) const HANDLES: usize = 10_000;
 
-/// Bytes that the host allocates for one call of the guest: a log line, a pattern, names of topics.
-/// Also what an answer may hold: a byte a message and a delay.
+/// Maximum bytes that the host allocates for one call from the guest, such as a log line, a pattern or topic
+/// names. Also bounds a response, which has one byte per message plus delays.
 pub(super) const HOST_CALL_BYTES: usize = 16 << 20;
 
-/// How the error begins that ends a lister whose topic sets take more of weir's memory than it may have of
-/// its own.
-pub(super) const TOO_MANY_SETS: &str = "the topic sets that it holds take";
+/// Prefix of the error for a lister whose topic sets use more host memory than its own memory limit.
+pub(super) const TOO_MANY_SETS: &str = "the lister's topic sets use";
 
 const PAGE: u64 = 64 << 10;
 
-/// Adds up what an instance takes. wasmtime's own limits look at each memory by itself.
+/// Enforces limits on an instance's total resource use. wasmtime's built-in limits apply to each memory
+/// separately.
 pub(super) struct Limiter {
-    /// What all instances take together.
+    /// Totals for all instances of the component.
     cost: Arc<Cost>,
     memory: Budget,
     tables: Budget,
-    /// It was refused a growth since the last call ended …
+    /// Whether a growth request was denied since the last call ended.
     refused: bool,
-    /// … and in that call.
+    /// Whether a growth request was denied during the last call.
     refused_then: bool,
 }
 
-/// Nothing is ever given back: wasmtime tells of failed growths that it has not asked about, too.
+/// Usage never decreases, because wasmtime also reports failed growths that it never asked the limiter about.
 struct Budget {
     limit: usize,
     used: usize,
@@ -72,13 +72,13 @@ impl Limiter {
         Self { cost, memory, tables, refused: false, refused_then: false }
     }
 
-    /// Whether it was refused a growth in the call that has just ended. The guest may have coped; if it broke, that
-    /// is why.
+    /// Returns whether a growth request was denied in the call that just ended. The guest may have recovered;
+    /// if the call failed, this is the cause.
     pub(super) fn refused(&self) -> bool {
         self.refused || self.refused_then
     }
 
-    /// What it coped with in one call is not why the next one breaks.
+    /// Resets the flag, so that a denial that the guest recovered from is not blamed for a later failure.
     #[inline]
     pub(super) fn end_of_call(&mut self) {
         self.refused_then = std::mem::take(&mut self.refused);
@@ -102,7 +102,7 @@ impl ResourceLimiter for Limiter {
         desired: usize,
         own_maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        // That is not weir's limit, which it is not to be told of then.
+        // This is the guest's own maximum, so do not report it as weir's limit.
         if own_maximum.is_some_and(|most| desired > most) {
             return Ok(false);
         }
@@ -140,26 +140,27 @@ impl ResourceLimiter for Limiter {
     }
 }
 
-/// Refuses a component that needs more than its limits before it runs.
+/// Rejects a component whose initial resource requirements exceed its limits.
 pub(super) fn check(component: &Component, limits: &Limits) -> Result<(), OpenError> {
     let Some(needs) = component.resources_required() else {
-        return Err(OpenError("it imports core modules, which weir does not offer".into()));
+        return Err(OpenError("the component imports core modules, which weir does not provide".into()));
     };
-    let refuse = |what: String| Err(OpenError(format!("it is too greedy: {what}")));
+    let refuse = |what: String| Err(OpenError(format!("the component exceeds its resource limits: {what}")));
     if needs.num_memories as usize > MEMORIES {
-        return refuse(format!("{} memories, at most {MEMORIES} are allowed", needs.num_memories));
+        return refuse(format!("{} memories; the limit is {MEMORIES}", needs.num_memories));
     }
     if needs.num_tables as usize > TABLES {
-        return refuse(format!("{} tables, at most {TABLES} are allowed", needs.num_tables));
+        return refuse(format!("{} tables; the limit is {TABLES}", needs.num_tables));
     }
     let memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE);
     if memory > limits.memory as u64 {
-        return refuse(format!("it starts with a memory of {memory} bytes, its limit is {}", limits.memory));
+        return refuse(format!("an initial memory of {memory} bytes; the limit is {}", limits.memory));
     }
     Ok(())
 }
 
-/// Whether an error of wasmtime says that one of the limits above was met. They have no type of their own.
+/// Returns whether a wasmtime error reports one of these limits. Such errors have no type of their own, so
+/// the text is matched.
 pub(super) fn is_limit(reason: &str) -> bool {
     [
         "fuel allocated for hostcalls",

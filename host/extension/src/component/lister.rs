@@ -1,4 +1,4 @@
-//! A component that answers listings, and the sets that it works on.
+//! Topic lister backed by a component, and the host functions for its topic sets.
 
 use std::sync::Arc;
 
@@ -12,33 +12,33 @@ use super::{Guest, cut};
 use crate::filter::{Broke, BrokeKind};
 use crate::lister::{ListRequest, TopicLister, TopicSet, Topics};
 
-/// How many names [`Topics::names`] is asked for at once, whatever the guest asks: each may have some
-/// thousand bytes, and a guest that wants all of them asks again.
+/// Maximum number of names per [`Topics::names`] call, whatever the guest requests. A name can have thousands
+/// of bytes; a guest that needs more names calls again.
 const NAMES_AT_ONCE: u32 = 4096;
 
 pub(super) type Answer = TypedFunc<(String,), (Result<Resource<Set>, String>,)>;
 
-/// A set that a guest has a handle of. A guest may keep handles: one from an earlier answer speaks of
-/// another snapshot, and its ranks would name the wrong topics.
+/// A topic set to which the guest holds a handle. A guest can keep handles across calls, but a set from an
+/// earlier call belongs to another snapshot and its ranks would select the wrong topics.
 pub(super) struct Set {
     topics: TopicSet,
     answer: u64,
     bytes: usize,
 }
 
-/// What sets are made of while an answer is worked on.
+/// The snapshot and memory accounting for the current listing call.
 #[derive(Default)]
 pub(super) struct Sets {
     topics: Option<Arc<dyn Topics>>,
     answer: u64,
-    /// What the sets that there are handles of take in weir's own memory.
+    /// Host memory used by all sets with live handles.
     bytes: usize,
 }
 
-/// What a name takes beside its bytes, in a set.
+/// Memory per name in a set, in addition to the name's bytes.
 const NAME_OVERHEAD: usize = 48;
 
-/// What a set takes, about; parts that it shares with others are counted in each.
+/// Estimates the memory of a set. Parts shared between sets are counted for each of them.
 fn bytes_of(set: &TopicSet) -> usize {
     let names: usize = set.names.iter().map(|name| name.len() + NAME_OVERHEAD).sum();
     set.ranks.serialized_size() + names
@@ -54,7 +54,7 @@ impl ComponentLister {
     pub(super) fn new(code: &Arc<Code>, config: &str) -> Result<Self, Broke> {
         let (mut guest, origin, _) = code.configured(config)?;
         let Some(answer) = &origin.linked.exports.answer else {
-            return Err(Broke { kind: BrokeKind::Error, reason: format!("{} is no lister", code.class()) });
+            return Err(Broke { kind: BrokeKind::Error, reason: format!("{} is not a lister", code.class()) });
         };
         let answer = guest.function(answer, "answer")?;
         Ok(Self { guest, answer, origin })
@@ -70,7 +70,7 @@ impl TopicLister for ComponentLister {
         }
         let broke = |kind: BrokeKind, reason: String| Broke { kind, reason };
         let request = serde_json::to_string(request)
-            .map_err(|error| broke(BrokeKind::Error, format!("the request cannot be written: {error}")))?;
+            .map_err(|error| broke(BrokeKind::Error, format!("cannot serialize the listing request: {error}")))?;
         let sets = &mut self.guest.store.data_mut().sets;
         sets.topics = Some(topics.clone());
         sets.answer += 1;
@@ -80,9 +80,9 @@ impl TopicLister for ComponentLister {
         let set = answer?.0.map_err(|reason| broke(BrokeKind::Error, cut(&reason)))?;
         let set = state
             .drop_set(set)
-            .map_err(|error| broke(BrokeKind::BadAnswer, format!("it answered with no set: {error}")))?;
+            .map_err(|error| broke(BrokeKind::BadAnswer, format!("the lister returned an invalid topic set: {error}")))?;
         if set.answer != state.sets.answer {
-            return Err(broke(BrokeKind::BadAnswer, "it answered with a set of an earlier answer".into()));
+            return Err(broke(BrokeKind::BadAnswer, "the lister returned a topic set from an earlier call".into()));
         }
         Ok(set.topics)
     }
@@ -95,7 +95,7 @@ impl State {
         self.allowance.check()?;
         match &self.sets.topics {
             Some(topics) => Ok(topics.clone()),
-            None => bail!("topics can only be asked for while a listing is answered"),
+            None => bail!("topics are available only during a listing call"),
         }
     }
 
@@ -115,7 +115,7 @@ impl State {
         Ok(set)
     }
 
-    /// As [`push`](Self::push); a sentence for the guest is handed on.
+    /// Like [`push`](Self::push), but passes an error message on to the guest.
     fn pushed(&mut self, found: Result<TopicSet, String>) -> wasmtime::Result<Result<Resource<Set>, String>> {
         match found {
             Ok(topics) => self.push(topics).map(Ok),
@@ -126,7 +126,7 @@ impl State {
     fn set(&self, handle: &Resource<Set>) -> wasmtime::Result<&TopicSet> {
         let set = self.table.get(handle)?;
         if set.answer != self.sets.answer {
-            bail!("a topic set of an earlier answer was used");
+            bail!("the lister used a topic set from an earlier call");
         }
         Ok(&set.topics)
     }

@@ -19,14 +19,14 @@ use crate::testing::{Bench, filter, guest, judge};
 
 const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, grants: Grants::NONE };
 
-/// For what is not to end at its deadline, however busy the machine is.
+/// Limits for calls that must not hit their deadline, even on a busy machine.
 const PATIENT: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };
 
 fn misbehaving(bench: &Bench, limits: Limits) -> Arc<dyn Loaded> {
     bench.component(&guest("misbehaving.wasm"), limits).unwrap()
 }
 
-/// Tells the guest to do each of these, a message each; in one call.
+/// Evaluates one batch with a message for each command to the misbehaving guest.
 fn told(loaded: &dyn Loaded, what: &[&str]) -> Result<Vec<Verdict>, crate::Broke> {
     let (mut filter, fields) = filter(loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
@@ -36,7 +36,7 @@ fn told(loaded: &dyn Loaded, what: &[&str]) -> Result<Vec<Verdict>, crate::Broke
     judge(&mut *filter, &messages)
 }
 
-/// How long this thread has run.
+/// Returns the CPU time of this thread.
 fn ran() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap()
 }
@@ -49,7 +49,7 @@ fn breaks(loaded: &dyn Loaded, what: &str, kind: BrokeKind, because: &str) {
 }
 
 #[test]
-fn each_way_to_break_is_told_apart() {
+fn classifies_each_failure_kind() {
     let bench = Bench::new();
     breaks(&*misbehaving(&bench, LIMITS), "loop", BrokeKind::Deadline, "deadline");
     let loaded = misbehaving(&bench, PATIENT);
@@ -60,14 +60,14 @@ fn each_way_to_break_is_told_apart() {
 }
 
 #[test]
-fn a_guest_that_grows_breaks_of_its_memory() {
+fn unbounded_growth_fails_with_memory_limit() {
     let bench = Bench::new();
     breaks(&*misbehaving(&bench, PATIENT), "grow", BrokeKind::Memory, "33554432 bytes");
 }
 
-/// What it coped with, or said, is not why it breaks later.
+/// A denied growth or logged error in an earlier call must not be reported as the cause of a later failure.
 #[test]
-fn a_break_is_told_by_its_own_call_alone() {
+fn failure_reason_comes_from_the_failing_call_only() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, PATIENT);
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
@@ -82,23 +82,23 @@ fn a_break_is_told_by_its_own_call_alone() {
     assert_eq!(verdicts, [Verdict::Accept; 2]);
     let broke = filter.judge(&messages, &[2], &mut verdicts).unwrap_err();
     assert_eq!(broke.kind, BrokeKind::Trap, "{broke}");
-    assert!(broke.reason.contains("stack") && !broke.reason.contains("last words"), "{broke}");
+    assert!(broke.reason.contains("stack") && !broke.reason.contains("last error logged"), "{broke}");
 }
 
 #[test]
-fn it_gets_at_no_file_no_network_and_no_environment() {
+fn component_cannot_access_files_network_or_environment() {
     let bench = Bench::new();
     let (component, library) =
         (misbehaving(&bench, PATIENT), bench.native(&guest("misbehaving.so")).unwrap());
     let all = ["read-a-file", "listen", "read-the-environment"];
-    assert_eq!(told(&*library, &all).unwrap(), [Verdict::Accept; 3], "they are there for who may");
+    assert_eq!(told(&*library, &all).unwrap(), [Verdict::Accept; 3], "a native library has access to all of them");
     breaks(&*component, "read-a-file", BrokeKind::Trap, "wasi:filesystem");
     breaks(&*component, "listen", BrokeKind::Trap, "wasi:sockets");
     assert_eq!(told(&*component, &["read-the-environment"]).unwrap(), [Verdict::Reject]);
 }
 
 #[test]
-fn an_error_breaks_its_message_only() {
+fn returned_error_fails_only_its_message() {
     let bench = Bench::new();
     let verdicts =
         told(&*misbehaving(&bench, PATIENT), &["error", "accept", "reject", "reschedule", "nonsense"])
@@ -108,14 +108,14 @@ fn an_error_breaks_its_message_only() {
 }
 
 #[test]
-fn output_is_captured_and_harmless() {
+fn standard_output_is_captured() {
     let bench = Bench::new();
     let verdicts = told(&*misbehaving(&bench, PATIENT), &["print", "log"]).unwrap();
     assert_eq!(verdicts, [Verdict::Accept; 2]);
 }
 
 #[test]
-fn hash_tables_have_their_seed() {
+fn hash_tables_get_a_seed() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, PATIENT);
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
@@ -128,41 +128,42 @@ fn hash_tables_have_their_seed() {
 }
 
 #[test]
-fn only_who_is_granted_the_clock_is_told_the_time() {
+fn reading_the_clock_requires_a_grant() {
     let bench = Bench::new();
     breaks(&*misbehaving(&bench, PATIENT), "tell-time", BrokeKind::Trap, "grants = [\"clock\"]");
     let granted = misbehaving(&bench, Limits { grants: [Grant::Clock].into_iter().collect(), ..PATIENT });
     assert_eq!(told(&*granted, &["tell-time"]).unwrap(), [Verdict::Accept]);
-    breaks(&*granted, "sleep", BrokeKind::Trap, "is granted, it can never wait");
+    breaks(&*granted, "sleep", BrokeKind::Trap, "components cannot sleep");
 }
 
 #[test]
-fn what_instances_take_is_known_while_they_live() {
+fn tracks_memory_of_live_instances() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, PATIENT);
     let (memory, compiling) = (|| loaded.cost().memory.load(Relaxed), loaded.cost().compiling.load(Relaxed));
     assert!(compiling > 0);
     let before = memory();
     let instances = [filter(&*loaded, "{}").unwrap(), filter(&*loaded, "{}").unwrap()];
-    assert!(memory() >= before + (2 << 16), "a page each at least: {}", memory());
+    assert!(memory() >= before + (2 << 16), "expected at least one page per instance: {}", memory());
     drop(instances);
     assert_eq!(memory(), before);
 }
 
 #[test]
-fn an_endless_loop_ends_at_its_deadline_whatever_the_batch() {
+fn infinite_loop_stops_at_the_batch_deadline() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, LIMITS);
     let mut batch = vec!["accept"; 1000];
     batch.push("loop");
     let before = ran();
     assert_eq!(told(&*loaded, &batch).unwrap_err().kind, BrokeKind::Deadline);
-    // 50 ms and 500 ms; the rest of case B27's second is for a ticker that waits for a processor.
+    // The limit is 50 ms plus 500 ms. The rest of the permitted extra second allows for a ticker that waits
+    // for a CPU.
     assert!((550..1050).contains(&(ran() - before).as_millis()), "{:?}", ran() - before);
 }
 
 #[test]
-fn a_deadline_is_of_the_time_that_a_call_has_run() {
+fn deadline_counts_cpu_time() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, LIMITS);
     let call = || {
@@ -171,15 +172,16 @@ fn a_deadline_is_of_the_time_that_a_call_has_run() {
         messages.row().property("do", "loop");
         let before = ran();
         assert_eq!(judge(&mut *filter, &messages).unwrap_err().kind, BrokeKind::Deadline);
-        assert!(ran() - before >= LIMITS.deadline, "it ran for {:?} only", ran() - before);
+        assert!(ran() - before >= LIMITS.deadline, "the call ran for only {:?}", ran() - before);
     };
-    // So many on each core that a deadline is over before each has had its turns.
+    // With this many threads per core, a wall-clock deadline would expire before each call had used its CPU
+    // time.
     let threads = 8 * std::thread::available_parallelism().unwrap().get();
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(call))));
 }
 
 #[test]
-fn an_instance_that_broke_refuses_every_later_call() {
+fn failed_instance_rejects_later_calls() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, PATIENT);
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
@@ -191,14 +193,14 @@ fn an_instance_that_broke_refuses_every_later_call() {
     let broke = filter.judge(&messages, &[1], &mut verdicts).unwrap_err();
     assert_eq!(broke.kind, BrokeKind::Trap);
     assert!(
-        broke.reason.contains("must be thrown away") && broke.reason.contains("told to panic"),
+        broke.reason.contains("must be discarded") && broke.reason.contains("told to panic"),
         "{broke}"
     );
     assert!(verdicts.is_empty());
 }
 
 #[test]
-fn a_configuration_may_be_refused_and_may_break() {
+fn configure_can_reject_or_fail() {
     let bench = Bench::new();
     let kinds: BTreeMap<&str, BrokeKind> = ["Error", "Panic", "Loop", "Grow"]
         .into_iter()
@@ -217,7 +219,7 @@ fn a_configuration_may_be_refused_and_may_break() {
 }
 
 #[test]
-fn large_payloads_are_asked_for() {
+fn large_payloads_are_fetched_on_demand() {
     let bench = Bench::new();
     let loaded = misbehaving(&bench, PATIENT);
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
@@ -233,19 +235,19 @@ fn large_payloads_are_asked_for() {
     assert_eq!(verdicts, [Accept, Reject, Accept, Reject, Accept, Reject]);
     let mut some = Vec::new();
     filter.judge(&messages, &[3, 4], &mut some).unwrap();
-    assert_eq!(some, [Reject, Accept], "rows are numbered from the batch that is asked for");
+    assert_eq!(some, [Reject, Accept], "payload indices are relative to the requested rows");
 }
 
 #[test]
-fn a_component_that_starts_too_large_is_refused() {
+fn oversized_initial_memory_is_rejected() {
     let bench = Bench::new();
     let limits = Limits { memory: 64 << 10, ..LIMITS };
     let error = bench.component(&guest("misbehaving.wasm"), limits).err().unwrap().to_string();
-    assert!(error.contains("too greedy"), "{error}");
+    assert!(error.contains("exceeds its resource limits"), "{error}");
 }
 
 #[test]
-fn compiled_code_is_found_again() {
+fn compiled_code_is_reused_from_the_cache() {
     let bench = Bench::new();
     let bytes = guest("even.wasm");
     bench.component(&bytes, LIMITS).unwrap();
@@ -256,7 +258,8 @@ fn compiled_code_is_found_again() {
     assert_eq!(compiled().next().unwrap().unwrap().metadata().unwrap().modified().unwrap(), written);
 }
 
-/// A host of the next minor: it offers one function more, and looks for exports under its own version.
+/// Loads a component as a host of the next minor version would: with one more import, and with exports looked
+/// up under the newer version.
 fn opened_by_the_next_minor(runtime: &Runtime, file: &str) -> Extension {
     let engine = runtime.cranelift();
     let component = Component::new(engine, guest(file)).unwrap();
@@ -291,11 +294,11 @@ fn opened_by_the_next_minor(runtime: &Runtime, file: &str) -> Extension {
 }
 
 #[test]
-fn components_of_both_minors_are_taken_by_a_host_of_the_next() {
+fn next_minor_host_loads_components_of_both_minors() {
     let runtime = Runtime::new();
     let first = opened_by_the_next_minor(&runtime, "misbehaving.wasm");
     assert_eq!(first.description.contract, "1.0");
-    // `log` is one of the functions that it was built against as 1.0.
+    // `log` is a function that the guest imports at version 1.0.
     assert_eq!(told(&first, &["accept", "log", "reject"]).unwrap()[2], Verdict::Reject);
     let next = opened_by_the_next_minor(&runtime, "next-minor.wasm");
     assert_eq!(next.description.contract, "1.1");
@@ -304,7 +307,7 @@ fn components_of_both_minors_are_taken_by_a_host_of_the_next() {
 }
 
 #[test]
-fn a_deadline_may_be_as_long_as_it_likes() {
+fn maximum_deadline_does_not_overflow() {
     let bench = Bench::new();
     let limits = Limits { deadline: Duration::MAX, ..LIMITS };
     assert_eq!(told(&*misbehaving(&bench, limits), &["accept", "reject"]).unwrap()[1], Verdict::Reject);

@@ -1,5 +1,7 @@
-//! What ends calls: a thread that counts the engines' epochs up, and once a second closes the account of what
-//! extensions have said; and the time that each call has used. A long call gives way to other threads at each epoch.
+//! Deadline enforcement for component calls.
+//!
+//! A ticker thread increments the engines' epochs and, once a second, closes the guest log's rate-limit
+//! windows. Each call tracks the CPU time it has used. A long call yields to other threads at each epoch.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,32 +15,32 @@ use crate::clock::thread_cpu_time;
 use crate::courtesy::{BETWEEN_TIMED_OFFERS, give_way};
 use crate::said;
 
-/// How often the epochs grow: a call ends at most this much after its deadline. Two hundred wakings a
-/// second take 0.7 % of a virtual core.
+/// Epoch interval. A call ends at most this long after its deadline. Two hundred wake-ups per second cost 0.7
+/// % of a virtual core.
 const TICK: Duration = Duration::from_millis(5);
 
-/// For so long after a long call was seen they grow every [`BETWEEN_TIMED_OFFERS`] instead.
+/// For this long after a long call was seen, the epoch interval is [`YIELD_INTERVAL`] instead.
 const QUICK_FOR: Duration = Duration::from_millis(100);
 
-/// How often [`said::settle`] is called.
+/// Interval between calls to [`guest_log::close_windows`].
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Grows whenever a long call looks at its time.
+/// Incremented whenever a long call checks its deadline.
 static LONG_LOOKS: AtomicU64 = AtomicU64::new(0);
 
-/// Imports look at the time after so many bytes: as many empty lines take some milliseconds.
+/// Imports check the deadline after this many bytes. Logging that many empty lines takes a few milliseconds.
 pub(super) const BETWEEN_LOOKS: usize = 64 << 10;
 
-/// The running clock; dropping it ends its thread.
+/// Handle of the epoch thread. Dropping it stops the thread.
 pub(super) struct Ticker {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// How quickly epochs follow each other.
+/// Chooses the epoch interval.
 #[derive(Default)]
 struct Pace {
-    /// [`LONG_LOOKS`] when it was last asked.
+    /// The value of [`LONG_CALL_CHECKS`] at the previous tick.
     long_looks: u64,
     quick_until: Option<Instant>,
 }
@@ -70,44 +72,44 @@ impl Ticker {
                     engines.iter().for_each(Engine::increment_epoch);
                 }
             })
-            .expect("the system gives a thread");
+            .expect("failed to spawn the epoch thread");
         Self { stop, thread: Some(thread) }
     }
 }
 
-/// The time of a call. Deadlines are of the time that its thread has run, not of the time that went by: on a
-/// machine with more to do than it has cores, a thread waits longer than a filter may take, and the filter is
-/// not to blame for that.
+/// The CPU time budget of a call. Deadlines count the thread's CPU time, not wall-clock time: on an
+/// overloaded machine a thread can wait longer than the deadline through no fault of the filter.
 ///
-/// Asking for a thread's time costs more than judging a message, so only those calls ask that are still running
-/// when the epoch grows.
+/// Reading the thread's CPU time costs more than evaluating a message, so only calls that are still running
+/// at an epoch tick read it.
 #[derive(Default)]
 pub(super) struct Allowance {
     deadline: Duration,
-    /// At the first look: what the thread had run since it began.
+    /// The thread's total CPU time at the first check.
     first_look: Option<Duration>,
-    /// Bytes that imports have handled since they looked last.
+    /// Bytes processed by imports since the last check.
     handled: usize,
 }
 
 impl Allowance {
-    /// Ends whatever the guest does next once that has run for `deadline`, or up to three ticks longer.
+    /// Starts a budget that interrupts the guest after it has run for `deadline`, or up to three ticks
+    /// longer.
     #[inline]
     pub(super) fn begin(store: &mut Store<State>, deadline: Duration) {
         store.data_mut().allowance = Self { deadline, ..Self::default() };
         store.set_epoch_deadline(1);
     }
 
-    /// Has the store ask [`look`](Self::look) each time that its epoch comes.
+    /// Makes the store call [`poll`](Self::poll) at each epoch deadline.
     pub(super) fn watch(store: &mut Store<State>) {
         store.epoch_deadline_callback(|mut store| Ok(store.data_mut().allowance.look()));
     }
 
-    /// An import is about to do something that may take long. Epochs are only looked at in the guest's own loops and
-    /// functions, and it may call imports one after the other without either.
+    /// Checks the deadline before an import does slow work. Epochs are checked only in guest loops and
+    /// functions, and a guest can call a series of imports without either.
     ///
     /// # Errors
-    /// When the time of the call is up.
+    /// Fails if the call has exceeded its deadline.
     pub(super) fn check(&mut self) -> wasmtime::Result<()> {
         self.handled = 0;
         match self.look() {
@@ -116,9 +118,9 @@ impl Allowance {
         }
     }
 
-    /// As [`check`](Self::check), for what takes as long as it has bytes.
+    /// Like [`check`](Self::check), for work whose duration is proportional to `bytes`.
     pub(super) fn handle(&mut self, bytes: usize) -> wasmtime::Result<()> {
-        /// What a call of an import counts as.
+        /// Fixed charge per import call.
         const CALL_BYTES: usize = 64;
         self.handled += bytes + CALL_BYTES;
         if self.handled < BETWEEN_LOOKS { Ok(()) } else { self.check() }
@@ -144,7 +146,7 @@ impl Drop for Ticker {
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
             if thread.join().is_err() {
-                tracing::error!("the epoch thread panicked; calls of extensions were not ended");
+                tracing::error!("the epoch thread panicked; extension deadlines were not enforced");
             }
         }
     }
@@ -155,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn epochs_are_quick_for_a_while_after_a_long_call_has_looked() {
+    fn epoch_interval_shortens_after_a_long_call() {
         let (mut pace, now) = (Pace::default(), Instant::now());
         assert_eq!(pace.until_next(now, 0), TICK);
         for (later, pause) in
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_call_says_so_before_its_deadline() {
+    fn long_call_is_signalled_before_its_deadline() {
         let before = LONG_LOOKS.load(Ordering::Relaxed);
         let mut allowance = Allowance { deadline: Duration::from_millis(50), ..Allowance::default() };
         while allowance.check().is_ok() {}

@@ -1,23 +1,24 @@
-//! What a component answers to a batch: a byte a message, then a delay for each that is rescheduled.
+//! Decoding of a component's response to a batch: one byte per message, then a delay for each rescheduled
+//! message.
 
 use crate::filter::{Broke, BrokeKind, Delay, Verdict};
 
-/// Reads an answer for `n` messages and appends their verdicts; on an error `verdicts` is as it was.
+/// Decodes the response for `n` messages and appends their verdicts. On error, `verdicts` is unchanged.
 ///
 /// # Errors
-/// [`BrokeKind::BadAnswer`] for another length or another byte.
+/// Returns [`CallFailureKind::InvalidResponse`] for a wrong length or an unknown verdict code.
 pub(super) fn read(answer: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> Result<(), Broke> {
     let Some((codes, delays)) = answer.split_at_checked(n) else {
         return bad(&format!("{} verdicts for {n} messages", answer.len()));
     };
-    // Folded over all of them, not up to the first bad one, so that it becomes vector instructions.
+    // Fold over all codes without an early exit, so that the loop is vectorized.
     let most = codes.iter().fold(0, |most, code| *code.max(&most));
     if most > 3 {
         let unknown = codes.iter().find(|code| **code > 3);
-        return bad(&format!("the verdict {unknown:?}, expected 0 to 3"));
+        return bad(&format!("the unknown verdict {unknown:?}; expected 0 to 3"));
     }
     if most <= 1 && delays.is_empty() {
-        // Nearly all answers are yes or no, and among these two no branch is mispredicted.
+        // Nearly all responses contain only accepts and rejects, and this path has no branch to mispredict.
         let yes_or_no = |code: &u8| if code & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(codes.iter().map(yes_or_no));
         return Ok(());
@@ -26,7 +27,7 @@ pub(super) fn read(answer: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> Resu
     let (delays, rest) = delays.as_chunks::<4>();
     if delays.len() != rescheduled || !rest.is_empty() {
         return bad(&format!(
-            "{} bytes of delays for {rescheduled} messages to reschedule, expected 4 for each",
+            "{} bytes of delays for {rescheduled} rescheduled messages; expected 4 bytes each",
             answer.len() - n
         ));
     }
@@ -44,7 +45,7 @@ pub(super) fn read(answer: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> Resu
 }
 
 fn bad(what: &str) -> Result<(), Broke> {
-    Err(Broke { kind: BrokeKind::BadAnswer, reason: format!("it answered with {what}") })
+    Err(Broke { kind: BrokeKind::BadAnswer, reason: format!("the filter returned {what}") })
 }
 
 #[cfg(test)]
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_verdict_is_read() {
+    fn decodes_every_verdict() {
         let mut verdicts = vec![Verdict::Broke];
         let answer = [0, 1, 2, 3, 2, 0xdc, 5, 0, 0, 0xff, 0xff, 0xff, 0xff];
         read(&answer, 5, &mut verdicts).unwrap();
@@ -74,11 +75,11 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_a_bad_answer() {
+    fn rejects_malformed_responses() {
         refused(&[0], 2, "1 verdicts for 2 messages");
         refused(&[0, 4], 2, "verdict Some(4)");
-        refused(&[0, 0, 0], 2, "1 bytes of delays for 0 messages");
-        refused(&[2, 0, 1, 0, 0], 2, "3 bytes of delays for 1 messages");
+        refused(&[0, 0, 0], 2, "1 bytes of delays for 0 rescheduled messages");
+        refused(&[2, 0, 1, 0, 0], 2, "3 bytes of delays for 1 rescheduled messages");
         refused(&[2, 0], 2, "0 bytes of delays");
     }
 }

@@ -1,4 +1,5 @@
-//! Candidates come, go and are promoted: through the door, and held to what a version is held to.
+//! Candidate lifecycle: upload, removal and promotion. A candidate passes the same validation as a version to
+//! be activated.
 
 use std::io;
 use std::sync::Arc;
@@ -18,61 +19,61 @@ use super::version::Version;
 use super::{Door, Extensions, Source, no_config};
 use crate::said::aside;
 
-/// How often a candidate is checked again because what is in force changed meanwhile.
+/// Maximum number of validation attempts if the active version keeps changing.
 const MAX_ATTEMPTS: usize = 16;
 
 impl Extensions {
-    /// The candidate of a class.
+    /// Returns the candidate of a class.
     pub fn candidate(&self, class: &ClassName) -> Option<Arc<Candidate>> {
         self.entry(class)?.candidate.clone()
     }
 
-    /// Takes an upload as the candidate of its class, durably; one that was there goes. What is in force is
-    /// not touched. Bytes that were taken back may be a candidate.
+    /// Stores an upload as the candidate of its class, replacing any previous candidate. The active version
+    /// is not affected. An artifact that was rolled back can be a candidate.
     ///
-    /// Blocks while a component is compiled; call it off the async threads.
+    /// Blocks while a component is compiled, so do not call it on an async thread.
     ///
     /// # Errors
-    /// As [`register`](Self::register); also when nothing is in force to judge beside, when the same is in
-    /// force, and when there are too many candidates.
+    /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
+    /// equals the active version, or there are too many candidates.
     pub fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
         let class = match &source {
             Source::Upload { class, .. } => class.clone(),
             Source::File(_) | Source::Group { .. } => {
-                let reason = "a candidate is uploaded; files of the plug-in folder come into force";
+                let reason = "a candidate must be uploaded; files in the plugin directory are activated directly";
                 return Err(RegisterError::Refused(reason.to_owned()));
             }
         };
         let result =
             self.arrived(source).and_then(|(door, arrival)| self.admit_candidate(door, &class, &arrival));
         if let Err(error) = &result {
-            warn!(%class, %error, "candidate refused; what was there stays");
+            warn!(%class, %error, "candidate rejected; nothing was changed");
         }
         result
     }
 
-    /// Opens an upload as a candidate that is not kept and that nobody finds here, for a replay.
+    /// Loads an upload as a temporary candidate for a replay. It is neither stored nor registered.
     ///
     /// # Errors
-    /// As [`put_candidate`](Self::put_candidate).
+    /// Fails like [`put_candidate`](Self::put_candidate).
     pub fn rehearsed(&self, source: Source) -> Result<Arc<Candidate>, RegisterError> {
         let (door, arrival) = self.arrived(source)?;
         let class = arrival.declared.clone().expect("an upload names its class");
         let entry = self.beside(&class)?;
         let version = self.open_candidate(door, &class, &arrival)?;
         let used = arrival.config.as_deref().or(entry.config.as_deref());
-        // Whatever it has no configuration for yet may be what a binding brings.
+        // A missing class configuration is not an error, because a binding may supply one.
         let _taken = aside(|| self.check_configurations(&Key::installed(class.clone()), &version, used))?;
         let stored = stored(&arrival, &version);
         Ok(Candidate::new(class, stored, Ok(version), entry.config.as_ref()))
     }
 
-    /// Brings the candidate of a class into force, with the configuration that came with it: through the same
-    /// door as every version, so checked again, on trial, with the version before kept.
+    /// Activates the candidate of a class, with the configuration uploaded with it. This is a normal
+    /// registration: the artifact is validated again and put on trial, and the previous version is retained.
     ///
     /// # Errors
-    /// [`RegisterError::NoCandidate`]; else as [`register`](Self::register). The candidate and the version in
-    /// force stay as they are then.
+    /// Returns [`RegisterError::NoCandidate`], or fails like [`register`](Self::register). The candidate and
+    /// the active version are then unchanged.
     pub fn promote(&self, class: &ClassName, by: &str, force: bool) -> Result<Registered, RegisterError> {
         let missing = || RegisterError::NoCandidate { class: class.clone() };
         let door = self.door.as_ref().ok_or_else(missing)?;
@@ -81,7 +82,7 @@ impl Extensions {
         let sha256 = &record.checksums.sha256;
         let bytes = door.store.artifact(sha256).map_err(RegisterError::Store)?;
         if Checksums::of(&bytes) != record.checksums {
-            let reason = format!("the candidate's artifact {sha256} is damaged: the digest differs");
+            let reason = format!("the candidate's stored artifact {sha256} is corrupt: its digest does not match");
             return Err(RegisterError::Refused(reason));
         }
         let config = config.clone().map(Arc::new);
@@ -98,16 +99,17 @@ impl Extensions {
             force,
         };
         let registered = self.admit(door, &arrival).map_err(|failure| failure.error)?;
-        // With bytes that are in force already, only its configuration came into force.
+        // If the artifact was already active, only its configuration was applied and the candidate still
+        // exists.
         self.forget_candidate(door, class, Some(candidate.stored())).map_err(RegisterError::Store)?;
         info!(%class, version = candidate.version(), by, "candidate promoted");
         Ok(registered)
     }
 
-    /// Takes the candidate of a class away.
+    /// Removes the candidate of a class.
     ///
     /// # Errors
-    /// When there is none, or that cannot be kept.
+    /// Fails if there is no candidate or the removal cannot be persisted.
     pub fn remove_candidate(&self, class: &ClassName) -> Result<(), RemoveError> {
         let missing = || RemoveError::NoCandidate { class: class.clone() };
         let door = self.door.as_ref().ok_or_else(missing)?;
@@ -118,10 +120,10 @@ impl Extensions {
         Ok(())
     }
 
-    /// Puts a built-in beside the one in force of its class: for tests of those who judge.
+    /// Sets a built-in as the candidate of its class, for tests in other crates.
     ///
     /// # Panics
-    /// When there is none of its class, or its schema is no JSON Schema.
+    /// Panics if the class is not registered or the schema is not a valid JSON Schema.
     #[doc(hidden)]
     pub fn put_built_in_candidate(&self, builtin: crate::builtin::Builtin) {
         let version = Version::new(Arc::new(builtin), "", None).expect("a built-in has a valid JSON Schema");
@@ -137,14 +139,14 @@ impl Extensions {
             contract: description.contract.clone(),
             left: None,
         };
-        let entry = self.entry(&class).expect("there is a version to judge beside");
+        let entry = self.entry(&class).expect("the class has an active version");
         let stored = StoredCandidate { record, config: None };
         let candidate = Candidate::new(class, stored, Ok(Arc::new(version)), entry.config.as_ref());
         let entry = Entry { candidate: Some(candidate), ..Entry::clone(&entry) };
         self.swap(self.books.lock(), |table| table.put(entry));
     }
 
-    /// A candidate that was there when weir stopped.
+    /// Restores a candidate that existed when weir stopped.
     pub(super) fn candidate_again(
         &self,
         key: &Key,
@@ -156,8 +158,8 @@ impl Extensions {
         let candidate = Candidate::new(class.clone(), stored, opened, of_class);
         let (version, state) = (candidate.version(), candidate.state());
         match candidate.stopped() {
-            None => info!(%class, version, "candidate opened again"),
-            Some(_) => warn!(%class, version, state, "candidate not opened after the start"),
+            None => info!(%class, version, "candidate restored"),
+            Some(_) => warn!(%class, version, state, "failed to restore the candidate"),
         }
         candidate
     }
@@ -189,7 +191,7 @@ impl Extensions {
             let entry = self.beside(class)?;
             check_differs(&entry, checksums, config.as_deref())?;
             let used = config.as_deref().or(entry.config.as_deref());
-            // Held until it is in the table, so that nothing is configured twice.
+            // Hold the result until the candidate is in the table, so that it is not configured twice.
             let key = Key::installed(class.clone());
             let _configured = aside(|| self.check_configurations(&key, &version, used))?;
 
@@ -201,20 +203,20 @@ impl Extensions {
             }
             let candidate =
                 Candidate::new(class.clone(), stored(arrival, &version), Ok(version), now.config.as_ref());
-            let mut beside = Entry { candidate: Some(Arc::clone(&candidate)), ..Entry::clone(&now) };
-            beside.registration.candidate = Some(candidate.stored().clone());
+            let mut updated = Entry { candidate: Some(Arc::clone(&candidate)), ..Entry::clone(&now) };
+            updated.registration.candidate = Some(candidate.stored().clone());
             door.store.keep(staged).map_err(RegisterError::Store)?;
-            door.store.write_registration(&beside.registration).map_err(RegisterError::Store)?;
+            door.store.write_registration(&updated.registration).map_err(RegisterError::Store)?;
             let stale: Vec<String> = now.candidate.iter().map(|before| before.sha256().to_owned()).collect();
-            self.swap_and_sweep(door, books, &stale, |table| table.put(beside));
+            self.swap_and_sweep(door, books, &stale, |table| table.put(updated));
             let (version, sha256) = (candidate.version(), candidate.sha256());
-            info!(%class, version, sha256, "candidate judges beside the version in force");
+            info!(%class, version, sha256, "candidate is running in shadow mode");
             return Ok(registered(now.candidate.is_some(), false));
         }
-        Err(RegisterError::Refused(format!("what is in force of {class} changes faster than it is checked")))
+        Err(RegisterError::Refused(format!("{class} changed repeatedly while the candidate was being validated; retry the upload")))
     }
 
-    /// The entry of a class that a candidate may judge beside.
+    /// Returns the entry of a class that can have a candidate.
     fn beside(&self, class: &ClassName) -> Result<Arc<Entry>, RegisterError> {
         let entry =
             self.entry(class).ok_or_else(|| RegisterError::NothingInForce { class: class.clone() })?;
@@ -240,7 +242,7 @@ impl Extensions {
             let (declared, found) = (class.clone(), description.class.clone());
             return Err(RegisterError::OtherClass { declared, found });
         }
-        // Listings are answered, not judged: there is nothing that could be compared message by message.
+        // Only filters can be candidates, because listings cannot be compared message by message.
         let wanted = self.used_as(class).unwrap_or(Kind::Filter);
         for wanted in [wanted, Kind::Filter] {
             if !version.is(wanted) {
@@ -251,7 +253,8 @@ impl Extensions {
         Ok(Arc::new(version))
     }
 
-    /// Takes the candidate of a class out, if it is `only` that one; gives back whether there was one.
+    /// Removes the candidate of a class and returns whether there was one. If `only` is set, removes only
+    /// that candidate.
     fn forget_candidate(
         &self,
         door: &Door,
@@ -275,7 +278,7 @@ impl Extensions {
     }
 }
 
-/// A candidate is something else than what is in force, and could come into force.
+/// Checks that a candidate differs from the active version and could be activated.
 fn check_differs(entry: &Entry, checksums: &Checksums, config: Option<&Value>) -> Result<(), RegisterError> {
     let class = || entry.registration.key.class.clone();
     let in_force = &entry.registration.in_force.checksums;

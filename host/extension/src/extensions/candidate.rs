@@ -1,9 +1,9 @@
-//! A candidate: a version of a class that judges beside the one in force, and changes nothing.
+//! Candidates: versions that evaluate messages in shadow mode, without affecting delivery.
 //!
-//! It comes through the same door and is held to the same checks as a version that is to come into force, so
-//! that its promotion is no surprise. It is kept with the registration of its class, at most one each: another
-//! one takes its place, and it goes with the class. Whoever judges finds it by
-//! [`candidate`](super::Extensions::candidate); what it is compared in is theirs, in `weir-filter`.
+//! A candidate passes the same validation as a version to be activated, so that its promotion is predictable.
+//! It is stored with the registration of its class. A class has at most one: a new candidate replaces it, and
+//! removing the class removes it. `weir-filter` looks it up with [`candidate`](super::Registry::candidate)
+//! and compares its verdicts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,29 +18,29 @@ use super::no_config;
 use super::table::{Entry, Record};
 use super::version::{Configured, Version};
 
-/// The most candidates of all classes together: each has a thread of its own where it judges, and instances.
+/// Maximum number of candidates across all classes. Each has its own thread and instances.
 pub const MAX_CANDIDATES: usize = 16;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
-/// What is kept of a candidate.
+/// The persisted form of a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredCandidate {
     pub record: Record,
-    /// The configuration that came with it, which becomes that of its class if it is promoted.
+    /// The configuration uploaded with the candidate. It becomes the class configuration on promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<Value>,
 }
 
-/// A candidate beside one version in force with one configuration of their class. When either changes, another
-/// one takes its place: what was compared before is over.
+/// A candidate paired with one active version and one class configuration. When either changes, a new
+/// `Candidate` replaces this one and the comparison restarts.
 pub struct Candidate {
     id: u64,
     class: ClassName,
     stored: StoredCandidate,
-    /// Or why it could not be opened again after a start.
+    /// The loaded version, or the reason why it failed to load at startup.
     opened: Result<Arc<Version>, String>,
-    /// What it gets where nobody brings a configuration: its own, or that of its class.
+    /// The configuration used if a binding has none: the candidate's own, or else the class configuration.
     config: Option<Arc<Value>>,
     since: SystemTime,
     stopped: OnceLock<String>,
@@ -65,12 +65,12 @@ impl Candidate {
         })
     }
 
-    /// The same version, beside another one or with another configuration of its class.
+    /// Returns a new candidate for the same version, after the active version or class configuration changed.
     pub(super) fn anew(&self, of_class: Option<&Arc<Value>>) -> Arc<Self> {
         Self::new(self.class.clone(), self.stored.clone(), self.opened.clone(), of_class)
     }
 
-    /// The same, apart from the table: what becomes of it is nothing that the one there notices.
+    /// Returns an independent copy. Stopping the copy does not affect the registered candidate.
     pub fn apart(&self) -> Arc<Self> {
         self.anew(self.config.as_ref())
     }
@@ -79,56 +79,56 @@ impl Candidate {
         &self.stored
     }
 
-    /// A number that no other candidate has, nor this one beside another version.
+    /// Returns a unique id. It changes when the candidate is compared with another active version.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The class that it is a candidate for.
+    /// Returns the class name.
     pub fn class(&self) -> &ClassName {
         &self.class
     }
 
-    /// What it says of its own version.
+    /// Returns the version that the artifact declares.
     pub fn version(&self) -> &str {
         &self.stored.record.version
     }
 
-    /// SHA-256 of its bytes, in lower-case hex.
+    /// Returns the SHA-256 of the artifact, in lower-case hex.
     pub fn sha256(&self) -> &str {
         &self.stored.record.checksums.sha256
     }
 
-    /// Since when it is compared with what is in force now.
+    /// Returns when the comparison with the currently active version started.
     pub fn since(&self) -> SystemTime {
         self.since
     }
 
-    /// What instances are made from, with this configuration (a binding's own) or the one that it would be in
-    /// force with. Calls into the extension the first time: not for whoever delivers messages.
+    /// Returns the candidate with a binding's `config`, or with the configuration that it would have if
+    /// promoted. The first call runs extension code, so do not call this on the delivery path.
     ///
     /// # Errors
-    /// A sentence, when it could not be opened or does not take the configuration.
+    /// Returns a message if the candidate failed to load or rejects the configuration.
     pub fn configured(&self, config: Option<&Value>) -> Result<Arc<Configured>, String> {
         let version = self.opened.as_ref().map_err(Clone::clone)?;
         let none = no_config();
         let config = config.or(self.config.as_deref()).unwrap_or(&none);
-        version.configured(config).map_err(|refusal| format!("it does not take its configuration: {refusal}"))
+        version.configured(config).map_err(|refusal| format!("the candidate rejects its configuration: {refusal}"))
     }
 
-    /// It is asked nothing more, for this reason. The first one stands.
+    /// Stops the candidate so that it is not called again. Only the first reason is recorded.
     pub fn stop(&self, reason: String) {
-        // Who stopped it first has said why.
+        // An error means that it was already stopped.
         drop(self.stopped.set(reason));
     }
 
-    /// Why it judges nothing any more, or never did.
+    /// Returns the reason why the candidate was stopped or failed to load.
     pub fn stopped(&self) -> Option<&str> {
         let not_loaded = self.opened.as_ref().err();
         self.stopped.get().or(not_loaded).map(String::as_str)
     }
 
-    /// `judging`, or why it is not.
+    /// Returns `judging` if the candidate is running, or else its state and the reason.
     pub fn state(&self) -> String {
         match (&self.opened, self.stopped.get()) {
             (Err(reason), _) => format!("not loaded: {reason}"),
@@ -152,15 +152,15 @@ impl Candidate {
         }
     }
 
-    /// Whether it is these bytes with this configuration, and may judge.
+    /// Returns whether the candidate has this digest and configuration and is running.
     pub(super) fn is(&self, sha256: &str, config: Option<&Value>) -> bool {
         self.sha256() == sha256 && self.stored.config.as_ref() == config && self.stopped().is_none()
     }
 }
 
 impl Entry {
-    /// Its candidate beside a version with this digest, which takes the place of the one in force; none, if
-    /// that is the candidate.
+    /// Returns the candidate to keep when the version with this digest is activated. Returns `None` if that
+    /// version is the candidate itself.
     pub(super) fn candidate_beside(
         &self,
         sha256: &str,

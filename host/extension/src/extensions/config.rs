@@ -1,4 +1,4 @@
-//! Configuration by class name: what an extension is given when a binding brings none of its own.
+//! Class configuration, which an extension receives if its binding has no configuration of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,34 +19,34 @@ use super::{Extensions, no_config};
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ClassConfig {
-    /// What is set.
+    /// The configuration value.
     pub config: Value,
-    /// The configuration file set it: it cannot be changed here.
+    /// Whether the configuration file sets it. If so, it cannot be changed at run time.
     pub set_by_file: bool,
 }
 
 impl Extensions {
-    /// The configuration that is set for a class, registered or not.
+    /// Returns the configuration of a class, whether or not the class is registered.
     pub fn config(&self, class: &ClassName) -> Option<ClassConfig> {
         let config = self.books.lock().configs.get(class).cloned()?;
         Some(ClassConfig { config: Value::clone(&config), set_by_file: self.set_by_file(class) })
     }
 
-    /// Configures a class: checked against the schema of the version in force, then by it, then kept and
-    /// swapped in. Batches in flight end on the old one. It is on trial like a new version, and the old one comes back if
-    /// it breaks too often.
+    /// Sets the configuration of a class. It is validated by the active version's schema and then by the
+    /// extension, persisted, and swapped in. Batches in flight finish with the old configuration. The new one
+    /// is put on trial like a new version and is rolled back if it fails too often.
     ///
     /// # Errors
-    /// Each leaves the old configuration in force.
+    /// On any error, the old configuration remains active.
     pub fn set_config(&self, class: &ClassName, config: Value) -> Result<(), ConfigError> {
         check_config_limits(&config).map_err(|reason| self.config_refused(class, Refusal::whole(reason)))?;
         self.change_config(class, Some(Arc::new(config)))
     }
 
-    /// Takes the configuration of a class away. What calls it without one of its own gets `{}` then.
+    /// Clears the configuration of a class. Callers without their own configuration then use `{}`.
     ///
     /// # Errors
-    /// When the configuration file set it; when the class is in use and needs one.
+    /// Fails if the configuration file sets it, or the class is in use and requires a configuration.
     pub fn clear_config(&self, class: &ClassName) -> Result<(), ConfigError> {
         self.change_config(class, None)
     }
@@ -59,20 +59,21 @@ impl Extensions {
         self.change_config_of(class, config, None).map(drop)
     }
 
-    /// Takes back the configuration that an entry has on trial. `false` if the entry has changed meanwhile.
+    /// Rolls back the configuration that `entry` has on trial. Returns `false` if the entry has changed in
+    /// the meantime.
     pub(super) fn configure_back(&self, entry: &Entry, reason: &str) -> Result<bool, ConfigError> {
         let Some(before) = entry.trial.as_ref().and_then(OnTrial::config_before) else { return Ok(false) };
         let class = &entry.registration.key.class;
-        let reason = format!("its configuration was taken back: {reason}");
+        let reason = format!("the configuration was rolled back: {reason}");
         let done = self.change_config_of(class, before.clone(), Some((entry, &reason)))?;
         if done {
-            warn!(%class, reason, "extension has the configuration before");
+            warn!(%class, reason, "extension rolled back to its previous configuration");
         }
         Ok(done)
     }
 
-    /// `back` is the entry whose configuration is taken back, and why: nothing is done, and `false` given back, if
-    /// another one is in force by now.
+    /// Changes the configuration of a class. For a rollback, `rollback` holds the expected entry and the
+    /// reason; if the entry has changed, nothing is done and the result is `false`.
     fn change_config_of(
         &self,
         class: &ClassName,
@@ -85,7 +86,7 @@ impl Extensions {
         loop {
             let entry = self.entry(class).ok_or_else(|| ConfigError::Missing { class: class.clone() })?;
             let version = entry.opened.as_ref().map_err(|reason| {
-                self.config_refused(class, Refusal::whole(format!("it is not loaded: {reason}")))
+                self.config_refused(class, Refusal::whole(format!("the extension is not loaded: {reason}")))
             })?;
             let default = version.configured(config.as_deref().unwrap_or(&no_config()));
             if let Err(refusal) = &default
@@ -97,7 +98,7 @@ impl Extensions {
             let mut books = self.books.lock();
             let now = self.entry(class);
             let same = now.as_ref().and_then(|now| now.opened.as_ref().ok());
-            // Another version has come meanwhile, and has not been asked.
+            // Retry if another version was activated, because it has not validated this configuration.
             let (Some(now), true) = (&now, same.is_some_and(|same| Arc::ptr_eq(same, version))) else {
                 continue;
             };
@@ -105,7 +106,7 @@ impl Extensions {
                 return Ok(false);
             }
             let trial = match &now.trial {
-                // Said once more, it does not begin anew.
+                // Setting the same configuration again does not restart the trial.
                 Some(trial) if now.config == config => Some(trial.clone()),
                 Some(trial) if trial.config_before().is_none() => Some(trial.anew()),
                 _ => {
@@ -116,7 +117,8 @@ impl Extensions {
             let config_before = trial.as_ref().and_then(OnTrial::kept_config);
             let registration = Registration { config_before, ..now.registration.clone() };
             if let Some(door) = &self.door {
-                // What it is to go back to is there before, and as long as, what is tried.
+                // Persist the rollback target before the configuration on trial, and remove it only
+                // afterwards.
                 let changed = registration != now.registration;
                 if changed && registration.config_before.is_some() {
                     door.store.write_registration(&registration).map_err(ConfigError::Store)?;
@@ -130,7 +132,8 @@ impl Extensions {
                     && registration.config_before.is_none()
                     && let Err(error) = door.store.write_registration(&registration)
                 {
-                    warn!(%class, %error, "after a restart the configuration is tried once more");
+                    warn!(%class, %error, "failed to persist the end of the trial; the configuration will be on trial \
+                         again after a restart");
                 }
             }
             match &config {
@@ -145,7 +148,7 @@ impl Extensions {
             });
             let entry =
                 Entry { registration, default, config, last_error, trial, candidate, ..Entry::clone(now) };
-            // Before anybody can see that it is gone: whoever does finds it counted.
+            // Count before the swap, so that anyone who observes the rollback also sees it counted.
             self.taken_back.fetch_add(u64::from(back.is_some()), Ordering::Relaxed);
             self.swap(books, |table| table.put(entry));
             info!(%class, "extension configured");
@@ -165,7 +168,7 @@ impl Extensions {
     }
 }
 
-/// The key under which the configuration file configures a class.
+/// Returns the configuration file key that configures a class.
 pub(super) fn config_key(class: &ClassName) -> String {
     format!("extensions.{:?}.config", class.as_str())
 }

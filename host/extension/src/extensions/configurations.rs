@@ -1,4 +1,5 @@
-//! What a version has answered to configurations: each is tried by one caller at a time, and remembered.
+//! Cache of a version's results for each configuration. Only one caller at a time tests a given
+//! configuration.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,15 +11,16 @@ use serde_json::Value;
 use super::schema::Refusal;
 use super::version::Configured;
 
-/// How many configurations of one version are remembered although nobody uses them.
+/// Number of cached configurations at which unused ones are evicted.
 ///
-/// Those in use are always remembered: their number is that of the bindings that write a configuration
-/// of their own.
+/// Configurations in use are never evicted. Their number is bounded by the bindings that have their own
+/// configuration.
 const SPARE: usize = 64;
 
-/// What breaks after at least this time …
+/// A failure that took at least this long is cached for a backoff period.
 const LONG: Duration = Duration::from_secs(1);
-/// … is left alone for so many times as long: subscriptions ask again every second, and would keep a processor busy.
+/// The backoff as a multiple of the failure's duration. Subscriptions retry every second and would otherwise
+/// keep a CPU busy.
 const REST: u32 = 4;
 
 type Answer = Result<Arc<Configured>, Refusal>;
@@ -27,20 +29,20 @@ type Answer = Result<Arc<Configured>, Refusal>;
 pub(super) struct Configurations {
     /// Never locked across a call into the extension.
     all: Mutex<HashMap<Value, Known>>,
-    /// One of them is not [`Known::Asked`] any more.
+    /// Signalled when an entry leaves [`CacheEntry::Pending`].
     answered: Condvar,
 }
 
 enum Known {
-    /// Somebody is asking the extension.
+    /// A caller is testing the configuration.
     Asked,
     Answered(Answer),
-    /// It broke, and is not asked again until then.
+    /// The call failed and is not retried before this time.
     Rests(Refusal, Instant),
 }
 
 impl Known {
-    /// `None` if it has none.
+    /// Returns the cached result, if there is a valid one.
     fn answer(&self) -> Option<Answer> {
         match self {
             Self::Answered(answer) => Some(answer.clone()),
@@ -53,8 +55,7 @@ impl Known {
         matches!(self, Self::Answered(Ok(configured)) if Arc::strong_count(configured) > 1)
     }
 
-    /// What is to be remembered of an answer that took so long; nothing of what broke soon, since that may have had to
-    /// do with that moment.
+    /// Returns the entry to cache for a result. A quick failure is not cached, because it may be transient.
     fn of(answer: &Answer, took: Duration) -> Option<Self> {
         match answer {
             Err(refusal) if refusal.broke => {
@@ -67,8 +68,8 @@ impl Known {
 }
 
 impl Configurations {
-    /// What is known of a configuration, or else what `ask` says: on this thread, while others wait who want to know
-    /// the same.
+    /// Returns the cached result for `config`, or runs `configure` on this thread. Concurrent callers with
+    /// the same configuration wait for it.
     pub(super) fn get(&self, config: &Value, ask: impl FnOnce() -> Answer) -> Answer {
         let mut all = self.all.lock();
         while let Some(known) = all.get(config) {
@@ -92,13 +93,13 @@ impl Configurations {
         answer
     }
 
-    /// What is known without asking.
+    /// Returns the cached result without calling the extension.
     pub(super) fn known(&self, config: &Value) -> Option<Answer> {
         self.all.lock().get(config)?.answer()
     }
 }
 
-/// Whoever asks. Dropped, also by a panic, it tells those who wait.
+/// Guard for a pending entry. On drop, even during a panic, it wakes the waiting callers.
 struct Asking<'a> {
     of: &'a Configurations,
     config: &'a Value,
@@ -129,7 +130,7 @@ mod tests {
         Err(Refusal { broke, ..Refusal::whole("no".to_owned()) })
     }
 
-    /// Whether an answer that took so long is asked for again.
+    /// Returns whether a result that took this long is computed again on the next lookup.
     fn is_asked_again(answer: &Answer, took: Duration) -> bool {
         let (configurations, config) = (Configurations::default(), json!({}));
         drop(Asking { of: &configurations, config: &config, learned: Known::of(answer, took) });
@@ -143,15 +144,15 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_long_to_break_is_left_alone_for_a_while() {
+    fn slow_failures_back_off() {
         let (short, long) = (Duration::from_millis(1), Duration::from_secs(3600));
-        assert!(is_asked_again(&refusal(true), short), "it may have had to do with that moment");
+        assert!(is_asked_again(&refusal(true), short), "a quick failure may be transient");
         assert!(!is_asked_again(&refusal(true), long));
-        assert!(!is_asked_again(&refusal(false), short), "a no stays a no");
+        assert!(!is_asked_again(&refusal(false), short), "a rejection is cached");
     }
 
     #[test]
-    fn one_asks_for_all() {
+    fn concurrent_callers_share_one_call() {
         let (configurations, config, asked) = (Configurations::default(), json!({}), AtomicU32::new(0));
         let (tell, go_on) = mpsc::channel();
         std::thread::scope(|scope| {

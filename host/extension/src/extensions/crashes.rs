@@ -1,7 +1,7 @@
-//! Native libraries that crashed the process in which they were first loaded.
+//! Record of native libraries that crashed the child process that first loaded them.
 //!
-//! Loading runs a library's code with weir's permissions. After a crash the same bytes are not loaded again, under
-//! any file name, until weir restarts or the configuration of their class changes.
+//! Loading runs a library's code with weir's permissions. After a crash, the same bytes are not loaded again
+//! under any file name until weir restarts or the class configuration changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::key::ClassName;
 use super::register::Failure;
 use crate::native::is_crash;
 
-/// The most crashes that are remembered; the oldest is forgotten first.
+/// Maximum number of recorded crashes. The oldest is evicted first.
 const MAX_CRASHES: usize = 1024;
 
 #[derive(Default)]
@@ -22,14 +22,14 @@ pub(super) struct Crashes(VecDeque<Crash>);
 
 struct Crash {
     sha256: String,
-    /// The class, if it is known, and the configuration that it had.
+    /// The class, if known, and its configuration at the time of the crash.
     class: Option<ClassName>,
     config: Option<Arc<Value>>,
     reason: String,
 }
 
 impl Books {
-    /// Remembers the failure if it was a crash.
+    /// Records the failure if it was a crash.
     pub(super) fn note_crash(&mut self, failure: &mut Failure) {
         let Failure { class, sha256: Some(sha256), error: RegisterError::Refused(reason) } = failure else {
             return;
@@ -37,7 +37,7 @@ impl Books {
         if !is_crash(reason) {
             return;
         }
-        reason.push_str("; the same bytes are not loaded again until weir restarts");
+        reason.push_str("; this artifact will not be loaded again until weir restarts");
         let config = class.as_ref().and_then(|class| self.configs.get(class)).cloned();
         let Crashes(crashes) = &mut self.crashes;
         crashes.retain(|crash| crash.sha256 != *sha256);
@@ -52,7 +52,7 @@ impl Books {
         });
     }
 
-    /// The earlier failure, if these bytes crashed with the current configuration.
+    /// Returns the earlier failure if this artifact crashed with the current configuration.
     pub(super) fn earlier_crash(&self, sha256: &str) -> Option<Failure> {
         let Crash { class, config, reason, .. } =
             self.crashes.0.iter().find(|crash| crash.sha256 == sha256)?;

@@ -1,5 +1,4 @@
-//! What artifacts are held to before anything is swapped: their size, their checksums, their form, what they
-//! declare when they are opened.
+//! Artifact validation before activation: size, checksums, form and declared metadata.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Read as _};
@@ -17,7 +16,7 @@ use super::table::Origin;
 use super::version::Version;
 
 impl Door {
-    /// Checksums of an upload, against its limits and what it declared.
+    /// Computes the checksums of an upload and verifies them and its size against the request and the limit.
     pub(super) fn measure(
         &self,
         bytes: &[u8],
@@ -45,10 +44,10 @@ impl Door {
         }
     }
 
-    /// Which form the bytes have, if one that may come from there.
+    /// Detects the artifact form and checks that it is allowed from this origin.
     pub(super) fn form(&self, bytes: &[u8], origin: &Origin, scope: &Scope) -> Result<Form, RegisterError> {
         const ELF: &[u8] = b"\x7fELF";
-        // Whatever is wrong with a library besides: over a socket it is the wrong thing.
+        // Report an uploaded native library as such, even if it is also malformed.
         if matches!(origin, Origin::Upload(_)) && bytes.starts_with(ELF) {
             return Err(RegisterError::NativeOverSocket);
         }
@@ -58,7 +57,7 @@ impl Door {
         self.opener.sniff(bytes).map_err(|error| RegisterError::NotAnArtifact(error.to_string()))
     }
 
-    /// Opens an artifact with the limits of its class, and checks what it declares.
+    /// Loads an artifact with the limits of its class and validates its description.
     pub(super) fn open(
         &self,
         bytes: &[u8],
@@ -73,15 +72,16 @@ impl Door {
         let mut uncut = None;
         let loaded = match form {
             Form::Reference => {
-                let text = std::str::from_utf8(bytes).map_err(|error| format!("it is not text: {error}"));
+                let text = std::str::from_utf8(bytes).map_err(|error| format!("the reference is not valid UTF-8: {error}"));
                 let reference = text.and_then(Reference::parse).map_err(RegisterError::Refused)?;
-                let class = expected.expect("whoever registers a reference names it").clone();
+                let class = expected.expect("a reference is always registered with a class name").clone();
                 Arc::new(Referring::new(class, reference))
             }
             Form::Component => {
                 let loaded = self.opener.component(bytes, sha256, limits).map_err(refused)?;
                 let own = self.options.limits_of(Some(&loaded.description().class));
-                // Only now its class is known; its code has been compiled, so opening it again is cheap.
+                // The class is known only now. Reloading with its limits is cheap, because the code is
+                // cached.
                 if own == limits {
                     loaded
                 } else {
@@ -106,27 +106,27 @@ impl Door {
     }
 }
 
-/// Reads a file whole. Its size is looked at before anything is read, and it must be a plain file (a
-/// pipe would be waited for), or a link to one.
+/// Reads a whole file after checking its size. It must be a regular file or a link to one, because reading a
+/// pipe would block.
 pub(super) fn read_whole(path: &Path, limit: u64) -> Result<Vec<u8>, RegisterError> {
     let unreadable = RegisterError::Read;
-    let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("open flags are small");
+    let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("open flags fit in an i32");
     let file: File =
         OpenOptions::new().read(true).custom_flags(nonblocking).open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidInput, "not a plain file")));
+        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
     }
     if metadata.len() > limit {
         return Err(RegisterError::TooLarge { size: metadata.len(), limit });
     }
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
-    // It may grow while we read: not beyond the limit.
+    // The file may grow during the read, so bound the read too.
     (&file).take(limit + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     let after = file.metadata().map_err(unreadable)?;
     let times = |metadata: &Metadata| (metadata.ctime(), metadata.ctime_nsec());
     if bytes.len() as u64 != metadata.len() || times(&after) != times(&metadata) {
-        return Err(unreadable(io::Error::other("it changed while it was read")));
+        return Err(unreadable(io::Error::other("the file changed while it was being read")));
     }
     Ok(bytes)
 }

@@ -1,16 +1,16 @@
-//! What of the table is on disk, and how it gets there.
+//! On-disk storage of the registry.
 //!
 //! ```text
-//! artifacts/<sha256>             the bytes, as they came
-//! registrations/<name>.json      one for each key: the version in force and those kept before it; between two
-//!                                writes also the configuration that came with it
-//! configs/<name>.json            one for each class whose configuration was set by REST
-//! files.json                     the drop folder: path to the digest last taken from it
+//! artifacts/<sha256>         the artifact, unmodified
+//! registrations/<name>.json  one per key: the active and previous versions, and briefly also
+//!                            the configuration uploaded with the artifact
+//! configs/<name>.json        one per class whose configuration was set through the REST API
+//! files.json                 for each file in the plugin directory, the digest last loaded from it
 //! ```
 //!
-//! Each file is written anew beside its place, synced, renamed over it, and its folder synced: after a
-//! crash there is the old one or the new one. A change writes one registration, however many there are;
-//! `files.json` grows with the drop folder, which people fill by hand.
+//! Each file is written to a temporary file, synced and renamed into place, and then the directory is synced.
+//! A crash therefore leaves either the old or the new file. A change writes one registration, however many
+//! exist. `files.json` grows with the plugin directory, which operators fill manually.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
@@ -28,12 +28,12 @@ use super::key::{ClassName, Key, hex};
 use super::table::Registration;
 use crate::courtesy::in_pieces;
 
-/// The version of this layout. A folder with a later one was written by a newer weir.
+/// Version of this layout. A higher number means that a newer weir wrote the directory.
 const FORMAT: u32 = 1;
 
 const FILES: &str = "files.json";
 
-/// The folder, open.
+/// The open storage directory.
 pub(super) struct Store {
     artifacts: PathBuf,
     registrations: PathBuf,
@@ -41,19 +41,19 @@ pub(super) struct Store {
     folder: PathBuf,
 }
 
-/// Everything that was on disk at the start.
+/// Everything that was on disk at startup.
 pub(super) struct Found {
     pub registrations: Vec<Registration>,
     pub configs: Vec<(ClassName, Value)>,
     pub files: Files,
-    /// What files declare that were refused for the sake of others.
+    /// Digest and class of files that were rejected because of a conflict.
     pub conflicting: Files,
 }
 
-/// The drop folder: what was last taken from each path.
+/// The artifact last loaded from each path in the plugin directory.
 pub(super) type Files = BTreeMap<PathBuf, Taken>;
 
-/// The version last taken from a path.
+/// The digest and class of the artifact in a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Taken {
     pub sha256: String,
@@ -67,8 +67,8 @@ struct Formatted<T> {
     value: T,
 }
 
-/// A registration, and the configuration that came with it as long as that is not in its own file: a crash
-/// between the two writes is made good at the next start.
+/// A registration, with its uploaded configuration until that has its own file. After a crash between the two
+/// writes, the next startup completes them.
 #[derive(Serialize, Deserialize)]
 struct StoredRegistration {
     #[serde(flatten)]
@@ -86,23 +86,23 @@ struct StoredConfig {
 #[derive(Serialize, Deserialize, Default)]
 struct StoredFiles {
     files: Files,
-    #[serde(default, skip_serializing_if = "Files::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     conflicting: Files,
 }
 
-/// An artifact that is on disk and has no name yet. Dropped, it is gone.
+/// An artifact in a temporary file, which is deleted on drop.
 pub(super) struct Staged {
     file: NamedTempFile,
     place: PathBuf,
 }
 
 impl Store {
-    /// Opens the folder, makes what is missing, and reads what is there. What a crash left half-written
-    /// is deleted, and so are artifacts that no registration names.
+    /// Opens the directory, creates missing subdirectories and reads the stored state. Deletes partial files
+    /// left by a crash, and artifacts that no registration references.
     ///
     /// # Errors
-    /// When the folder cannot be read or written, or holds something that weir did not write: that is
-    /// for a person to decide, since a registration would be lost.
+    /// Fails if the directory cannot be read or written, or contains data that weir did not write. The
+    /// operator must resolve that, because ignoring the data would lose a registration.
     pub(super) fn open(folder: &Path) -> io::Result<(Self, Found)> {
         let store = Self {
             artifacts: folder.join("artifacts"),
@@ -136,12 +136,13 @@ impl Store {
         Ok((store, Found { registrations, configs, files, conflicting }))
     }
 
-    /// Makes `folder` what `original` is, for [`open`](Self::open): small files are copied, artifacts are links.
-    /// `original` is only read, and may be in use: each of its files is there whole, or gone.
+    /// Copies `original` to `directory` for [`open`](Self::open). Small files are copied and artifacts are
+    /// symlinked. `original` is only read and may be in use, since each of its files is either complete or
+    /// absent.
     ///
     /// # Errors
-    /// When `original` cannot be read, or `folder` not written. That there is no `original` is none: nothing
-    /// has been registered yet.
+    /// Fails if `original` cannot be read or `directory` cannot be written. A missing `original` is not an
+    /// error: it means that nothing was registered yet.
     pub(super) fn copy(original: &Path, folder: &Path) -> io::Result<()> {
         let unless_gone = |done: io::Result<()>| match done {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -169,7 +170,8 @@ impl Store {
         Ok(())
     }
 
-    /// Writes an artifact, not yet under its name: the long part, done before the writer's lock is taken.
+    /// Writes an artifact to a temporary file. This is the slow step, so it runs before the writer lock is
+    /// taken.
     pub(super) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<Staged> {
         let mut file = NamedTempFile::new_in(&self.artifacts)?;
         in_pieces(bytes).try_for_each(|piece| file.write_all(piece))?;
@@ -177,21 +179,21 @@ impl Store {
         Ok(Staged { file, place: self.artifacts.join(sha256) })
     }
 
-    /// Gives a staged artifact its name. An equal one may be there: it is replaced by the same bytes.
+    /// Renames a staged artifact into place, replacing an identical file if there is one.
     pub(super) fn keep(&self, staged: Staged) -> io::Result<()> {
         staged.file.persist(&staged.place).map_err(|error| error.error)?;
         sync_folder(&self.artifacts)
     }
 
-    /// The bytes of a kept artifact.
+    /// Reads a stored artifact.
     pub(super) fn artifact(&self, sha256: &str) -> io::Result<Vec<u8>> {
         fs::read(self.artifacts.join(sha256))
     }
 
-    /// Deletes a kept artifact. If that fails it is deleted at the next start.
+    /// Deletes a stored artifact. If that fails, the next startup deletes it.
     pub(super) fn drop_artifact(&self, sha256: &str) {
         if let Err(error) = fs::remove_file(self.artifacts.join(sha256)) {
-            warn!(sha256, %error, "artifact not deleted");
+            warn!(sha256, %error, "failed to delete the artifact");
         }
     }
 
@@ -199,7 +201,7 @@ impl Store {
         self.write(&self.registration_path(&registration.key), registration)
     }
 
-    /// Writes a registration and the configuration that came with it. Both are kept, or neither.
+    /// Writes a registration and its uploaded configuration atomically.
     pub(super) fn write_configured(
         &self,
         before: Option<&Registration>,
@@ -221,12 +223,13 @@ impl Store {
             None => self.remove_config(&class),
         });
         if let Err(error) = put_back {
-            error!(%class, %error, "what was registered is in force; the next start finds what was refused");
+            error!(%class, %error, "failed to undo a partial write; the current registration remains active, but the next \
+                 startup will load the rejected one");
         }
         Err(error)
     }
 
-    /// Gives the configuration that came with a registration its own file.
+    /// Moves a configuration embedded in a registration to its own file.
     fn made_good(
         &self,
         StoredRegistration { registration, config }: StoredRegistration,
@@ -278,7 +281,7 @@ impl Store {
     }
 }
 
-/// A name that a person can read and that no other class gets, on file systems that ignore case as well.
+/// Returns a readable file name that is unique to the class, even on case-insensitive file systems.
 fn file_name(class: &ClassName, scope: &str) -> String {
     const READABLE: usize = 80;
     let digest = Sha256::digest(format!("{scope}\n{class}"));
@@ -293,12 +296,12 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     let Formatted { format, value } =
         weir_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     if format != FORMAT {
-        return Err(unreadable(format!("its format is {format}, this weir reads {FORMAT}")));
+        return Err(unreadable(format!("unsupported format version {format}; this weir reads version {FORMAT}")));
     }
     Ok(value)
 }
 
-/// Everything in a folder, in order of file names; temporary files that a crash left are deleted.
+/// Reads all records in a directory in file name order, and deletes temporary files left by a crash.
 fn read_all<T: DeserializeOwned>(folder: &Path) -> io::Result<Vec<T>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -306,7 +309,7 @@ fn read_all<T: DeserializeOwned>(folder: &Path) -> io::Result<Vec<T>> {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("json") => paths.push(path),
             Some("tmp") => fs::remove_file(path)?,
-            _ => warn!(path = %path.display(), "not a file of weir's; left alone"),
+            _ => warn!(path = %path.display(), "ignoring an unknown file"),
         }
     }
     paths.sort();
@@ -320,7 +323,7 @@ fn remove(folder: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes a rename or removal in this folder last.
+/// Makes a rename or removal in `directory` durable.
 fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }

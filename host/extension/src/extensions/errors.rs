@@ -1,307 +1,312 @@
-//! What can go wrong at the door, with a configuration, at a removal and at a look-up.
+//! Errors from registration, configuration, rollback, removal and lookup.
 
 use std::io;
 use std::path::PathBuf;
 
 use super::key::{ClassName, Kind, kinds_in_words};
 
-/// Why an artifact was not registered. The one in force, if any, is untouched.
+/// The reason why an artifact was not registered. The active version, if any, is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// It is larger than artifacts may be.
-    #[error("the artifact has {size} bytes, at most {limit} are taken (plugins.max-artifact-size)")]
+    /// The artifact exceeds the size limit.
+    #[error("the artifact has {size} bytes; the limit is {limit} (plugins.max-artifact-size)")]
     TooLarge {
-        /// Its size in bytes, as announced or as counted.
+        /// The announced or measured size, in bytes.
         size: u64,
-        /// The largest that is taken.
+        /// The size limit, in bytes.
         limit: u64,
     },
-    /// It is neither a WebAssembly component nor a shared library, or is cut: the sentence says what it is.
+    /// The bytes are truncated, or are neither a WebAssembly component nor a shared library.
     #[error("not an extension: {0}")]
     NotAnArtifact(String),
-    /// It is a shared library and came over a socket. Those run with weir's own rights.
+    /// A native library was uploaded. That is not allowed, because it would run with weir's permissions.
     #[error(
-        "this is a native library; those are taken from the plug-in folder only, over the network send a WebAssembly component"
+        "the artifact is a native library, which can be loaded only from the plugin directory; \
+             upload a WebAssembly component instead"
     )]
     NativeOverSocket,
-    /// It is a shared library that the configuration does not list.
+    /// The native library is not on the configured allow list.
     #[error("native library with sha256 {sha256} is not listed in plugins.native-sha256")]
     NativeNotAllowed {
-        /// Its digest, in lower-case hex.
+        /// The library's digest, in lower-case hex.
         sha256: String,
     },
-    /// It cannot be loaded, or does not keep to the contract: the sentence says how.
+    /// The artifact cannot be loaded or violates the contract.
     #[error("{0}")]
     Refused(String),
-    /// The class is a part of weir and cannot be replaced.
-    #[error("{class} is built into weir and cannot be replaced; give the extension another class name")]
+    /// The class is built in and cannot be replaced.
+    #[error("{class} is built into weir and cannot be replaced; use a different class name")]
     BuiltIn {
         /// The class.
         class: ClassName,
     },
-    /// Other bytes with the same CRC32: whoever compares checksums would take the two for one.
+    /// A different artifact with the same CRC32 is registered. Clients that compare checksums would confuse
+    /// the two.
     #[error(
-        "{class}: another artifact with the same crc32 {crc32:08x} is registered (sha256 {registered}, this one {found}); \
-         change the artifact, its version number for example"
+        "{class}: another artifact with the same crc32 {crc32:08x} is registered (registered sha256 \
+             {registered}, new sha256 {found}); modify the artifact, for example its version number"
     )]
     ChecksumConflict {
         /// The class.
         class: ClassName,
-        /// The CRC32 that both have.
+        /// The CRC32 of both artifacts.
         crc32: u32,
-        /// SHA-256 of the registered one.
+        /// SHA-256 of the registered artifact.
         registered: String,
-        /// SHA-256 of this one.
+        /// SHA-256 of the new artifact.
         found: String,
     },
-    /// The request declared a checksum that the bytes do not have.
-    #[error("the artifact has {which} {actual}, the request declared {declared}")]
+    /// The checksum declared in the request does not match the artifact.
+    #[error("the artifact has {which} {actual}, but the request declared {declared}")]
     ChecksumMismatch {
         /// `crc32` or `sha256`.
         which: &'static str,
-        /// As declared.
+        /// The checksum in the request.
         declared: String,
-        /// As computed.
+        /// The computed checksum.
         actual: String,
     },
-    /// The artifact declares another class than the request named.
-    #[error("the artifact declares class {found}, and was sent as {declared}")]
+    /// The artifact declares a different class than the request.
+    #[error("the artifact declares class {found}, but was uploaded as {declared}")]
     OtherClass {
-        /// As the request named it.
+        /// The class in the request.
         declared: ClassName,
-        /// As the artifact declares it.
+        /// The class that the artifact declares.
         found: ClassName,
     },
-    /// Another file of the drop folder already brings this class.
-    #[error("it brings class {class}, which {} brings already; remove one of the two", first.display())]
+    /// Another file in the plugin directory already provides this class.
+    #[error("class {class} is already provided by {}; remove one of the two files", first.display())]
     SourceConflict {
         /// The class.
         class: ClassName,
-        /// The file that brought it first.
+        /// The file that already provides the class.
         first: PathBuf,
     },
-    /// The file brought another class before, which is in use.
+    /// The file previously provided a different class, which is still in use.
     #[error(
-        "it brings class {class} now, and {before} is in force from it, in use as a {kind}: give {class} a file of its \
-         own, or take {before} out of use first"
+        "the file now declares {class}, but it provides {before}, which is in use as a {kind}; put \
+             {class} in a separate file, or stop using {before} first"
     )]
     ClassChanged {
-        /// The class that it declares now.
+        /// The class that the file now declares.
         class: ClassName,
-        /// The class that is in force from it.
+        /// The active class that the file provides.
         before: ClassName,
-        /// What that is used as.
+        /// How the active class is used.
         kind: Kind,
     },
-    /// The class is in use as something that this artifact does not do.
-    #[error("{class} is in use as a {wanted}, the artifact is a {}", kinds_in_words(found))]
+    /// The class is in use as a kind that this artifact does not implement.
+    #[error("{class} is in use as a {wanted}, but the artifact is a {}", format_kinds(found))]
     WrongKind {
         /// The class.
         class: ClassName,
-        /// What it is used as.
+        /// How the class is used.
         wanted: Kind,
-        /// What the artifact declares.
+        /// The kinds that the artifact declares.
         found: Vec<Kind>,
     },
-    /// A configuration that is in use is refused by this artifact.
-    #[error("{class} does not take its configuration: {}{reason}", at(path))]
+    /// The artifact rejects the class configuration.
+    #[error("{class} rejects its configuration: {}{reason}", path_prefix(path))]
     ConfigRefused {
         /// The class.
         class: ClassName,
-        /// Where in the configuration, as a JSON pointer; empty for the whole.
+        /// JSON pointer to the invalid value. Empty for the whole configuration.
         path: String,
-        /// What is wrong there.
+        /// The reason for the rejection.
         reason: String,
     },
-    /// A configuration that a binding brings is refused by this artifact.
+    /// The artifact rejects the configuration of a binding.
     #[error(
-        "{class}: this version does not take a configuration that it is used with, {config}: {}{reason} (weir filter list \
-         shows the bindings)",
-        at(path)
+        "{class}: this version rejects the configuration of a binding, {config}: {}{reason} (weir \
+             filter list shows the bindings)",
+                path_prefix(path)
     )]
     BoundConfigRefused {
         /// The class.
         class: ClassName,
-        /// The configuration.
+        /// The binding's configuration.
         config: Box<serde_json::Value>,
-        /// Where in it, as a JSON pointer; empty for the whole.
+        /// JSON pointer to the invalid value. Empty for the whole configuration.
         path: String,
-        /// What is wrong there.
+        /// The reason for the rejection.
         reason: String,
     },
     /// The file cannot be read.
-    #[error("the file cannot be read: {0}")]
+    #[error("cannot read the file: {0}")]
     Read(#[source] io::Error),
-    /// The configuration file sets the configuration that came with it.
-    #[error("{key} is set in the configuration file and cannot be changed here")]
+    /// The upload includes a configuration, but the configuration file already sets one.
+    #[error("{key} is set in the configuration file and cannot be changed at run time")]
     ConfigSetByFile {
-        /// The key of the file: `extensions."demo.LateFlights".config`.
+        /// The configuration file key, such as `extensions."demo.LateFlights".config`.
         key: String,
     },
-    /// These very bytes were in force, and were taken back.
+    /// This artifact was active before and was rolled back.
     #[error(
-        "{class}: version {version} was taken back and is not taken again unless it is forced ({how}): {reason}"
+        "{class}: version {version} was rolled back and is not accepted again ({how}): {reason}"
     )]
     TakenBack {
         /// The class.
         class: ClassName,
-        /// What the artifact says of its own version.
+        /// The version that the artifact declares.
         version: String,
-        /// Why it was taken back.
+        /// The reason for the rollback.
         reason: String,
-        /// How it is forced.
+        /// The remedy to show to the user.
         how: &'static str,
     },
-    /// A candidate judges beside a version, and there is none.
+    /// The class has no active version to compare a candidate with.
     #[error(
-        "{class} is not registered; a candidate judges beside the version in force, so register one first"
+        "{class} is not registered; a candidate is compared with the active version, so register one \
+             first"
     )]
     NothingInForce {
         /// The class.
         class: ClassName,
     },
-    /// A candidate that would say the same.
+    /// The candidate is identical to the active version.
     #[error(
-        "{class}: these bytes are in force with the same configuration; a candidate differs in one of them"
+        "{class}: this artifact is already active with the same configuration; a candidate must \
+             differ in its artifact or configuration"
     )]
     SameInForce {
         /// The class.
         class: ClassName,
     },
-    /// There are as many candidates as there may be.
+    /// The limit on candidates has been reached.
     #[error(
-        "there are {} candidates, no more are taken; promote one, or remove one (weir extension remove CLASS --shadow)",
+        "the limit of {} candidates has been reached; promote or remove one (weir extension remove \
+             CLASS --shadow)",
         super::MAX_CANDIDATES
     )]
     TooManyCandidates,
-    /// The class has no candidate that could be promoted.
-    #[error("{class} has no candidate (weir extension register FILE --shadow)")]
+    /// The class has no candidate to promote.
+    #[error("{class} has no candidate; upload one with weir extension register FILE --shadow")]
     NoCandidate {
         /// The class.
         class: ClassName,
     },
-    /// RocketMQ groups have registered as much as they may.
+    /// The limit on registrations by RocketMQ groups has been reached.
     #[error(
-        "{} groups, or {} MiB of artifacts, are registered by RocketMQ groups, and no more is taken; remove one \
-         (weir extension remove CLASS --scope TOPIC@GROUP)",
+        "registrations by RocketMQ groups have reached the limit of {} groups or {} MiB of \
+             artifacts; remove one (weir extension remove CLASS --scope TOPIC@GROUP)",
         super::MAX_GROUPS,
         super::MAX_GROUP_BYTES >> 20
     )]
     NoRoomForGroups,
-    /// It could not be kept on disk.
-    #[error("cannot keep the registration: {0}")]
+    /// The registration could not be persisted.
+    #[error("cannot persist the registration: {0}")]
     Store(#[source] io::Error),
 }
 
 impl RegisterError {
-    /// Whether the same bytes may be taken at another time although nothing else changes: it may have been for want of
-    /// time, memory or disk.
+    /// Returns whether a retry with the same bytes may succeed, because the cause may be a lack of time,
+    /// memory or disk space.
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Read(_) | Self::Store(_))
     }
 
-    /// Whether it is the beginning of an artifact, of which the rest may be still to come.
+    /// Returns whether the artifact is truncated. It may still be being written.
     pub(super) fn is_cut(&self) -> bool {
         matches!(self, Self::NotAnArtifact(what) if what.starts_with(crate::artifact::CUT))
     }
 }
 
-/// Why a configuration was not taken. The one in force is untouched.
+/// The reason why a configuration was not applied. The active configuration is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// Nothing of that name is registered.
+    /// The class is not registered.
     #[error("{class} is not registered")]
     Missing {
         /// The class.
         class: ClassName,
     },
-    /// The configuration file sets it.
-    #[error("{key} is set in the configuration file and cannot be changed here")]
+    /// The configuration file sets the class configuration.
+    #[error("{key} is set in the configuration file and cannot be changed at run time")]
     SetByFile {
-        /// The key of the file: `extensions."demo.LateFlights".config`.
+        /// The configuration file key, such as `extensions."demo.LateFlights".config`.
         key: String,
     },
-    /// The extension does not take it.
-    #[error("{class} does not take this configuration: {}{reason}", at(path))]
+    /// The extension rejects the configuration.
+    #[error("{class} rejects this configuration: {}{reason}", path_prefix(path))]
     Refused {
         /// The class.
         class: ClassName,
-        /// Where in the configuration, as a JSON pointer; empty for the whole.
+        /// JSON pointer to the invalid value. Empty for the whole configuration.
         path: String,
-        /// What is wrong there.
+        /// The reason for the rejection.
         reason: String,
     },
-    /// It could not be kept on disk.
-    #[error("cannot keep the configuration: {0}")]
+    /// The configuration could not be persisted.
+    #[error("cannot persist the configuration: {0}")]
     Store(#[source] io::Error),
 }
 
-/// Why a class did not go back to the version before. The one in force is untouched.
+/// The reason why a class was not rolled back. The active version is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RollbackError {
-    /// Nothing of that name is registered.
+    /// The class is not registered.
     #[error("{class} is not registered")]
     Missing {
         /// The class.
         class: ClassName,
     },
-    /// It is a part of weir.
-    #[error("{class} is built into weir and has one version")]
+    /// The class is built in.
+    #[error("cannot roll back {class}: it is built into weir and has only one version")]
     BuiltIn {
         /// The class.
         class: ClassName,
     },
-    /// No version before the one in force is kept.
+    /// No previous version is retained.
     #[error(
-        "{class} has no version before {version} to go back to: what was taken back is none (plugins.keep-versions says how \
-         many are kept)"
+        "cannot roll back {class}: no version before {version} is retained; rolled-back versions are \
+             not eligible (see plugins.keep-versions)"
     )]
     NoneBefore {
         /// The class.
         class: ClassName,
-        /// What the one in force says of its own version.
+        /// The version that the active artifact declares.
         version: String,
     },
-    /// The version before cannot be used any more.
-    #[error("{class} cannot go back to version {version}: {reason}")]
+    /// The previous version is no longer usable.
+    #[error("cannot roll back {class} to version {version}: {reason}")]
     Refused {
         /// The class.
         class: ClassName,
-        /// What the version before says of its own version.
+        /// The version that the previous artifact declares.
         version: String,
-        /// One sentence.
+        /// The reason why it is unusable.
         reason: String,
     },
-    /// It could not be kept on disk.
-    #[error("cannot keep the rollback: {0}")]
+    /// The rollback could not be persisted.
+    #[error("cannot persist the rollback: {0}")]
     Store(#[source] io::Error),
 }
 
-/// Why an extension was not removed.
+/// The reason why an extension was not removed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RemoveError {
-    /// Nothing of that name is registered.
+    /// The class is not registered.
     #[error("{class} is not registered")]
     Missing {
         /// The class.
         class: ClassName,
     },
-    /// It is a part of weir.
+    /// The class is built in.
     #[error("{class} is built into weir and cannot be removed")]
     BuiltIn {
         /// The class.
         class: ClassName,
     },
-    /// A binding or the listing names it.
-    #[error("{class} is in use as {}, or force the removal", use_in_words(*kind))]
+    /// A binding or the listing configuration uses the class.
+    #[error("{class} is in use as {}, or force the removal", describe_usage(*kind))]
     InUse {
         /// The class.
         class: ClassName,
-        /// What it is used as.
+        /// How the class is used.
         kind: Kind,
     },
     /// The class has no candidate.
@@ -310,40 +315,41 @@ pub enum RemoveError {
         /// The class.
         class: ClassName,
     },
-    /// The removal could not be kept on disk; nothing was removed.
-    #[error("cannot keep the removal: {0}")]
+    /// The removal could not be persisted, and nothing was removed.
+    #[error("cannot persist the removal: {0}")]
     Store(#[source] io::Error),
 }
 
-/// Why an extension cannot be called at all, as opposed to a call that [`Broke`](crate::Broke).
+/// The reason why an extension cannot be called at all. A call that fails is a
+/// [`CallFailure`](crate::CallFailure) instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// Nothing of that name is registered.
+    /// The class is not registered.
     #[error("{class} is not registered")]
     Missing {
-        /// The class that was asked for.
+        /// The requested class.
         class: ClassName,
     },
-    /// It is registered and does not do what it is bound for.
+    /// The class does not implement the requested kind.
     #[error("{class} is not a {wanted}")]
     WrongKind {
-        /// The class that was asked for.
+        /// The requested class.
         class: ClassName,
-        /// What it should have been.
+        /// The requested kind.
         wanted: Kind,
     },
-    /// It could not be opened again, refused its configuration, or an instance could not be made.
+    /// The extension failed to load, rejected its configuration, or could not be instantiated.
     #[error("{class} cannot be used: {reason}")]
     Refused {
-        /// The class that was asked for.
+        /// The requested class.
         class: ClassName,
-        /// One sentence.
+        /// The cause.
         reason: String,
     },
 }
 
 impl Unavailable {
-    /// The class that was asked for.
+    /// Returns the requested class.
     pub fn class(&self) -> &ClassName {
         match self {
             Self::Missing { class } | Self::WrongKind { class, .. } | Self::Refused { class, .. } => class,
@@ -351,19 +357,22 @@ impl Unavailable {
     }
 }
 
-/// As what a class is in use, how that is ended, and what a removal would do.
+/// Describes how a class is used, the effect of removing it, and how to stop using it.
 fn use_in_words(kind: Kind) -> &'static str {
     match kind {
         Kind::Filter => {
-            "a filter, and without it subscriptions wait; take it out of its bindings (weir filter list, weir filter unbind), and remove the groups' references to it (weir extension list)"
+            "a filter, and removing it would pause its subscriptions; remove it from its bindings \
+                 (weir filter list, weir filter unbind) and remove group references to it (weir \
+                 extension list)"
         }
         Kind::Lister => {
-            "the lister of [listing] class, and without it no topic can be listed; name another class in the configuration"
+            "the lister ([listing] class), and without it topics cannot be listed; configure a \
+                 different class"
         }
     }
 }
 
-/// A place in a configuration, for the start of a sentence.
+/// Formats a JSON pointer as a message prefix.
 pub(super) fn at(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!("at {path}: ") }
 }

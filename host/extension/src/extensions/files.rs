@@ -1,4 +1,4 @@
-//! The files of the drop folder: which are news, and which are there and not in force.
+//! Status of files in the plugin directory: which must be reloaded, and which are present but inactive.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use super::table::{Entry, Origin};
 use super::{Books, Extensions};
 
 impl Extensions {
-    /// The files of the drop folder that are not in force, and why: those that were refused, and those whose
-    /// class somebody removed or replaced since. Asks the disk for those.
+    /// Returns the inactive files in the plugin directory, with the reason: files that were rejected, and
+    /// files whose class has since been removed or replaced. Checks on disk that the latter still exist.
     pub fn refused(&self) -> Vec<RefusedFile> {
         let (mut files, passed) = {
             let books = self.books.lock();
-            let refused: Vec<_> = books.refused.values().map(|refused| refused.file.clone()).collect();
+            let refused: Vec<_> = books.refused.values().map(|rejection| rejection.file.clone()).collect();
             let taken = books.files.iter().filter(|(path, _)| !books.refused.contains_key(*path));
             let passed = taken.filter_map(|(path, taken)| {
                 let removed = books.removed.get(&taken.class).copied();
@@ -26,21 +26,22 @@ impl Extensions {
             });
             (refused, passed.collect::<Vec<_>>())
         };
-        // One that is gone is about to be found so. A disk that does not answer holds up nobody else.
+        // The watcher will soon notice a deleted file. Check without the lock, so that a stalled disk blocks
+        // only this caller.
         files.extend(passed.into_iter().filter(|file| file.path.exists()));
         files.sort_by(|a, b| a.path.cmp(&b.path));
         files
     }
 
-    /// What is to be said of a file whose bytes were taken and are not in force any more.
+    /// Describes a file that was loaded but whose artifact is no longer active.
     fn passed_over(&self, path: &Path, taken: &Taken, removed: Option<SystemTime>) -> Option<RefusedFile> {
         let class = &taken.class;
         let (reason, since) = match self.entry(class) {
-            // Its bytes are about to be looked at, see `forget_digest`.
+            // The file is about to be reloaded; see `forget_digest`.
             _ if taken.sha256.is_empty() => return None,
             None => {
                 let reason = format!(
-                    "{class} was removed; write the file anew (copy it in again, or touch it) to have it back"
+                    "{class} was removed; to restore it, copy the file in again or touch it"
                 );
                 (reason, removed.unwrap_or(self.opened_at))
             }
@@ -51,7 +52,8 @@ impl Extensions {
                     return None;
                 }
                 let reason = format!(
-                    "{class} was replaced by an upload ({from}); delete the file and copy it in again to have it back"
+                    "{class} was replaced by an upload ({from}); to restore this version, delete the \
+                         file and copy it in again"
                 );
                 (reason, in_force.since)
             }
@@ -59,9 +61,12 @@ impl Extensions {
         Some(RefusedFile { path: path.to_owned(), class: Some(class.clone()), reason, since })
     }
 
-    /// Somebody wrote this file while we watched. If its class was removed, whatever it holds is news, the
-    /// same bytes too: who copies a file in wants it in force. An upload is not undone by it: a mounted volume
-    /// is written anew as a whole when another of its files changes. If it is refused, that is told again.
+    /// Records that a file was rewritten while weir was watching.
+    ///
+    /// If its class was removed, the file is reloaded even with the same content, because copying it in shows
+    /// that the operator wants it active. A rewrite does not revert an upload, because a mounted volume is
+    /// rewritten entirely when any of its files changes. If the file is rejected, the rejection is logged
+    /// again.
     pub(crate) fn file_rewritten(&self, path: &Path) {
         let mut books = self.books.lock();
         if let Some(refused) = books.refused.get_mut(path) {
@@ -74,7 +79,7 @@ impl Extensions {
         }
     }
 
-    /// What a file was refused for is over: it is good now, or gone, or refused for something else.
+    /// Clears a file's rejection, because the file is now valid, deleted, or rejected for another reason.
     pub(super) fn forgive_file(&self, books: &mut MutexGuard<'_, Books>, path: &Path) {
         if books.refused.remove(path).is_none() {
             return;
@@ -89,7 +94,7 @@ impl Extensions {
         }
     }
 
-    /// Somebody deleted this file, and there may be a new one by now: whatever it holds is news.
+    /// Records that a file was deleted. A new file at this path is loaded whatever its content.
     pub(crate) fn forget_digest(&self, path: &Path) {
         let mut books = self.books.lock();
         self.forgive_file(&mut books, path);
@@ -98,13 +103,13 @@ impl Extensions {
         }
     }
 
-    /// The refused files that may be taken once something else has changed.
+    /// Returns the rejected files that may be accepted after another change.
     pub(crate) fn waiting_files(&self) -> Vec<PathBuf> {
         let books = self.books.lock();
         books.refused.iter().filter(|(_, refused)| refused.depends).map(|(path, _)| path.clone()).collect()
     }
 
-    /// The files that something was taken from or refused, or is in force from.
+    /// Returns the files that were loaded or rejected, or that provide an active version.
     pub(crate) fn known_files(&self) -> BTreeSet<PathBuf> {
         let books = self.books.lock();
         let table = self.table.load();

@@ -1,5 +1,5 @@
-//! Whether extensions are what the configuration file takes them for: the one rule for all places of it that
-//! name a class.
+//! Validation of the extensions that the configuration file names. Every setting that names a class uses this
+//! check.
 
 use serde_json::Value;
 
@@ -8,28 +8,29 @@ use super::key::{ClassName, Kind, kinds_in_words};
 use super::register::{Over, Refused};
 use super::schema::check_config_limits;
 
-/// Whether a class is what the file says that it is, and takes the configuration that stands there.
+/// Whether a class has the kind that the configuration file requires and accepts the configuration given
+/// there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// It is, and does.
+    /// The class has the required kind and accepts the configuration.
     Right,
-    /// It is not, or does not: a sentence. Whoever wrote the file has to change it.
+    /// The configuration file must be corrected, for the given reason.
     Wrong(String),
-    /// That cannot be told before something else changes, which the file has no part in: a sentence. It is not
-    /// registered, could not be opened, broke when it was asked, or has no right configuration by REST.
+    /// The result depends on something outside the configuration file: the class is not registered, failed to
+    /// load, failed when called, or has no valid configuration set through the REST API.
     Unknown(String),
 }
 
 impl Extensions {
-    /// Whether a class is a `kind`, if one is named, and takes `config` or, without one, the configuration that
-    /// is set for the class. A file of the drop folder that was refused because of what the configuration file
-    /// says of its class is wrong, not unknown.
+    /// Checks that a class implements `kind`, if given, and accepts `config` or else the class configuration.
+    /// If a file in the plugin directory was rejected because of the configuration file's settings for its
+    /// class, the result is `Invalid` and not `Unknown`.
     ///
     /// Calls into the extension the first time that it is given this configuration.
     pub fn fit(&self, class: &ClassName, kind: Option<Kind>, config: Option<&Value>) -> Fit {
         let in_file = config.or_else(|| self.door.as_ref()?.options.config_of(class));
         if let Some(Err(reason)) = in_file.map(check_config_limits) {
-            return Fit::Wrong(format!("{class} does not take it: {reason}"));
+            return Fit::Wrong(format!("{class} rejects this configuration: {reason}"));
         }
         let Some(entry) = self.entry(class) else { return self.fit_of_refused(class, kind) };
         let version = match &entry.opened {
@@ -38,7 +39,7 @@ impl Extensions {
         };
         if let Some(wanted) = kind.filter(|kind| !version.is(*kind)) {
             let found = kinds_in_words(&version.description().kinds);
-            return Fit::Wrong(format!("{class} is a {found}, expected a {wanted}"));
+            return Fit::Wrong(format!("{class} is a {found}; expected a {wanted}"));
         }
         let refusal = match config {
             Some(config) => version.configured(config).err(),
@@ -47,16 +48,16 @@ impl Extensions {
         let by_file = config.is_some() || self.set_by_file(class);
         match refusal {
             None => Fit::Right,
-            // Nobody calls it so far; whoever will may bring a configuration.
+            // The class is not used yet, and a future binding may supply a configuration.
             Some(_) if config.is_none() && entry.config.is_none() && kind.is_none() => Fit::Right,
             Some(refusal) if by_file && !refusal.broke => {
-                Fit::Wrong(format!("{class} does not take it: {refusal}"))
+                Fit::Wrong(format!("{class} rejects this configuration: {refusal}"))
             }
             Some(refusal) => Fit::Unknown(format!(
                 "{class} {}: {refusal}",
                 match (config, &entry.config) {
-                    (None, None) => "needs a configuration, and has none",
-                    _ => "does not take its configuration",
+                    (None, None) => "requires a configuration but has none",
+                    _ => "rejects its configuration",
                 }
             )),
         }
@@ -70,14 +71,15 @@ impl Extensions {
             Some(Over::Configuration) => self.set_by_file(class),
             None => false,
         };
-        // One that whoever wrote the file has to change comes before those that only wait.
+        // Prefer a rejection that requires a change to the configuration file over one that may resolve by
+        // itself.
         let Some(Refused { file, over, .. }) = of_class.max_by_key(|refused| is_wrong(refused.over)) else {
             return Fit::Unknown(format!(
-                "{class} is not registered, and no file of the plug-in folder brings it"
+                "{class} is not registered, and no file in the plugin directory provides it"
             ));
         };
         let sentence =
-            format!("{class} is not registered: {} was refused: {}", file.path.display(), file.reason);
+            format!("{class} is not registered: {} was rejected: {}", file.path.display(), file.reason);
         if is_wrong(*over) { Fit::Wrong(sentence) } else { Fit::Unknown(sentence) }
     }
 }

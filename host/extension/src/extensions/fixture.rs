@@ -1,5 +1,5 @@
-//! For the tests of the door and of the drop folder: artifacts of one line, opened without a compiler.
-//! That real ones are opened is tested where they are.
+//! Test fixtures for the registry and the plugin directory: one-line fake artifacts that load without a
+//! compiler. Other modules test the loading of real artifacts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use crate::filter::{Broke, BrokeKind, MessageFilter, Verdict};
 use crate::lister::TopicLister;
 use crate::message::{Field, Messages};
 
-/// How long a test waits for what must happen.
+/// How long a test waits for an expected change.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A component of this class and version that takes any configuration.
+/// Returns a fake component that accepts any configuration.
 pub(crate) fn component(class: &str, version: &str) -> Vec<u8> {
     artifact("\0asm", &json!({ "class": class, "version": version }))
 }
 
-/// A native library of this class and version.
+/// Returns a fake native library.
 pub(crate) fn native(class: &str, version: &str) -> Vec<u8> {
     artifact("\x7fELF", &json!({ "class": class, "version": version }))
 }
 
-/// A component that needs `{"minutes": <a number from 0 on>}`.
+/// Returns a fake component that requires `{"minutes": <non-negative integer>}`.
 pub(crate) fn configurable(class: &str, version: &str) -> Vec<u8> {
     let schema = json!({
         "type": "object", "required": ["minutes"], "additionalProperties": false,
@@ -40,12 +40,12 @@ pub(crate) fn configurable(class: &str, version: &str) -> Vec<u8> {
     artifact("\0asm", &json!({ "class": class, "version": version, "schema": schema }))
 }
 
-/// An artifact that declares all this.
+/// Returns a fake artifact with the given declaration.
 pub(crate) fn artifact(magic: &str, declares: &Value) -> Vec<u8> {
     format!("{magic}{declares}\n").into_bytes()
 }
 
-/// Bytes that begin with these and have the CRC32 of those.
+/// Appends four bytes to `bytes` so that the result has the CRC32 of `other`.
 pub(crate) fn with_crc_of(bytes: &[u8], other: &[u8]) -> Vec<u8> {
     let table: Vec<u32> = (0..256u32)
         .map(|n| (0..8).fold(n, |c, _| if c & 1 == 1 { 0xedb8_8320 ^ (c >> 1) } else { c >> 1 }))
@@ -67,10 +67,10 @@ struct Declared {
     kinds: Vec<Kind>,
     #[serde(default)]
     schema: Value,
-    /// How it answers to a configuration: nothing, `error`, `trap`.
+    /// Response to a configuration: empty (accept), `error` or `trap`.
     #[serde(default)]
     configure: String,
-    /// Why it cannot be opened.
+    /// The error with which loading fails, if any.
     open: Option<String>,
 }
 
@@ -78,24 +78,24 @@ fn filter() -> Vec<Kind> {
     vec![Kind::Filter]
 }
 
-/// Opens the artifacts of this module.
+/// Loads fake artifacts.
 #[derive(Default)]
 pub(crate) struct Lines {
-    /// How many were opened, and the most at once.
+    /// Load counts: total, current, and maximum concurrent.
     pub(crate) opened: Mutex<(usize, usize, usize)>,
-    /// Whatever is configured breaks.
+    /// While set, every `configure` call fails.
     pub(crate) breaks: Arc<AtomicBool>,
     slow: Arc<Slow>,
 }
 
-/// The class whose artifacts are not opened for now, and whether one is to be.
+/// The class whose loads are blocked, and whether a load is waiting.
 #[derive(Default)]
 struct Slow {
     class: Mutex<(Option<String>, bool)>,
     changed: Condvar,
 }
 
-/// As long as this is there, artifacts of its class are being opened, and not done.
+/// Blocks loads of one class until it is dropped.
 pub(crate) struct Held(Arc<Slow>);
 
 impl Held {
@@ -121,7 +121,7 @@ struct Line {
 struct Says(u32);
 
 impl Lines {
-    /// Artifacts of this class take as long to open as what is given back is there.
+    /// Blocks loads of `class` until the returned guard is dropped.
     pub(crate) fn hold(&self, class: &str) -> Held {
         *self.slow.class.lock() = (Some(class.to_owned()), false);
         Held(Arc::clone(&self.slow))
@@ -160,10 +160,10 @@ impl Lines {
 impl Opener for Lines {
     fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError> {
         match bytes {
-            [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => Err(OpenError("it is cut".into())),
+            [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => Err(OpenError("the file is truncated".into())),
             [0, b'a', b's', b'm', ..] => Ok(Form::Component),
             [0x7f, b'E', b'L', b'F', ..] => Ok(Form::Native),
-            _ => Err(OpenError(format!("its first bytes are {:02x?}", &bytes[..bytes.len().min(4)]))),
+            _ => Err(OpenError(format!("the first bytes are {:02x?}", &bytes[..bytes.len().min(4)]))),
         }
     }
 
@@ -187,13 +187,13 @@ impl Loaded for Line {
             return broke(BrokeKind::Deadline, "the machine is busy");
         }
         match self.configure.as_str() {
-            "error" => broke(BrokeKind::Error, "minutes are not for me"),
+            "error" => broke(BrokeKind::Error, "minutes are not supported"),
             "trap" => broke(BrokeKind::Trap, "unreachable"),
             _ => Ok(vec![Field::Key]),
         }
     }
 
-    /// Rejects as many messages as its version says, then accepts.
+    /// Creates a filter that rejects the first N rows, where N is its version, and accepts the rest.
     fn filter(&self, _: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, Broke> {
         assert!(!self.limits.deadline.is_zero());
         Ok(Box::new(Says(self.description.version.parse().unwrap())))
@@ -211,7 +211,7 @@ impl MessageFilter for Says {
     }
 }
 
-/// A table on disk, with the artifacts of this module.
+/// An on-disk registry that loads fake artifacts.
 pub(crate) struct Bench {
     pub(crate) folder: TempDir,
     pub(crate) options: Options,
@@ -231,12 +231,12 @@ impl Bench {
         let mut options = Options::new(folder.path().join("data"), limits);
         change(&mut options);
         let lines = Arc::new(Lines::default());
-        let opener = Arc::clone(&lines) as Arc<dyn Opener>;
-        let extensions = Extensions::open_with(options.clone(), Vec::new(), opener).unwrap();
+        let dyn_opener = Arc::clone(&lines) as Arc<dyn Opener>;
+        let extensions = Extensions::open_with(options.clone(), Vec::new(), dyn_opener).unwrap();
         Self { folder, options, lines, extensions }
     }
 
-    /// The same folder, opened by the next process.
+    /// Reopens the registry from the same directory, as after a restart.
     pub(crate) fn restart(&mut self) {
         self.restart_with(|_| ());
     }
@@ -251,14 +251,14 @@ impl Bench {
         std::fs::canonicalize(self.folder.path().join("plugins")).unwrap()
     }
 
-    /// Writes a file of the drop folder.
+    /// Writes a file to the plugin directory.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> std::path::PathBuf {
         let path = self.plugins().join(name);
         std::fs::write(&path, bytes).unwrap();
         path
     }
 
-    /// Writes a file of the drop folder and hands it to the door.
+    /// Writes a file to the plugin directory and registers it.
     pub(crate) fn drop_in(&self, name: &str, bytes: &[u8]) -> Result<Registered, RegisterError> {
         self.extensions.register(Source::File(self.write(name, bytes)))
     }
@@ -267,7 +267,7 @@ impl Bench {
         self.extensions.register(upload(class, bytes))
     }
 
-    /// An upload with the configuration that is to go with it.
+    /// Uploads an artifact with a configuration.
     pub(crate) fn upload_with(
         &self,
         class: &str,
@@ -281,12 +281,12 @@ impl Bench {
         self.extensions.register(source)
     }
 
-    /// The version in force, asked of the listing and of an instance: they must agree.
+    /// Returns the active version, and asserts that the listed and the running version agree.
     pub(crate) fn in_force(&self, class: &str) -> Option<String> {
         in_force(&self.extensions, class)
     }
 
-    /// The names of the kept artifacts.
+    /// Returns the file names of the stored artifacts.
     pub(crate) fn artifacts(&self) -> Vec<String> {
         let folder = self.options.folder.join("artifacts");
         let names = std::fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
@@ -321,16 +321,16 @@ pub(crate) fn in_force(extensions: &Extensions, name: &str) -> Option<String> {
     let messages = Messages::new(Arc::clone(configured.reads()));
     let rows: Vec<u32> = (0..100).collect();
     configured.filter().unwrap().judge(&messages, &rows, &mut verdicts).unwrap();
-    // Another version may have come between the two look-ups.
+    // Another version may have been activated between the two lookups.
     if extensions.info(&class(name)).is_none_or(|now| now.sha256 != info.sha256) {
         return in_force(extensions, name);
     }
     let says = verdicts.iter().filter(|verdict| **verdict == Verdict::Reject).count();
-    assert_eq!(says.to_string(), info.version, "what runs is what is listed");
+    assert_eq!(says.to_string(), info.version, "the running version is the listed version");
     Some(info.version)
 }
 
-/// Waits for changes of a table.
+/// Waits for registry changes.
 pub(crate) struct Changes {
     signal: Arc<(Mutex<()>, Condvar)>,
 }
@@ -346,14 +346,14 @@ impl Changes {
         Self { signal }
     }
 
-    /// Waits until this holds; it is looked at after every change.
+    /// Waits until `condition` is true, checking it after every change.
     #[track_caller]
     pub(crate) fn until(&self, what: &str, holds: impl Fn() -> bool) {
         let (lock, condvar) = &*self.signal;
         let mut guard = lock.lock();
         let deadline = std::time::Instant::now() + PATIENCE;
         while !holds() {
-            assert!(!condvar.wait_until(&mut guard, deadline).timed_out() || holds(), "waited for: {what}");
+            assert!(!condvar.wait_until(&mut guard, deadline).timed_out() || holds(), "timed out waiting for {what}");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! What RocketMQ groups register for themselves: one class for each group on each topic, the last one.
+//! Registrations by RocketMQ groups. Each group has one class per topic: the one that it registered last.
 //!
-//! It is kept, checked, tried and swapped as everything else is, under a key of its own. An artifact that several
-//! groups register is kept and opened once, and their messages are judged by the same instances.
+//! These are stored, validated, put on trial and swapped like installed extensions, under their own keys. An
+//! artifact that several groups register is stored and loaded once, and the same instances evaluate their
+//! messages.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,39 +18,39 @@ use super::schema::check_config_limits;
 use super::version::Version;
 use super::{Books, Extensions};
 
-/// The most groups on topics that may have registered something. Each costs a file, and some kilobytes of memory.
+/// Maximum number of topic and group pairs with a registration. Each costs a file and a few kilobytes of
+/// memory.
 pub const MAX_GROUPS: usize = 10_000;
 
-/// The most bytes that the artifacts of all groups may have together, those that are kept from before included;
-/// equal ones count once.
+/// Maximum total size of all group artifacts, including previous versions. Identical artifacts count once.
 pub const MAX_GROUP_BYTES: u64 = 1 << 30;
 
-/// Versions before the one in force that are kept for a group: the last good one, for the trial.
+/// Number of previous versions retained for a group: only the last good version, for the trial.
 pub(super) const KEPT_VERSIONS: usize = 1;
 
-/// What is in force for a group on a topic.
+/// The active registration of a group on a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfGroup {
-    /// Where it is found.
+    /// The registry key.
     pub key: Key,
-    /// What judges in its place, if it is a reference.
+    /// The target, if the registration is a reference.
     pub refers_to: Option<Reference>,
-    /// SHA-256 of its bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
-    /// When it came into force.
+    /// Activation time.
     pub since: SystemTime,
-    /// The digests of versions before it that are known, the newest first.
+    /// Digests of the retained previous versions, newest first.
     pub before: Vec<String>,
 }
 
-/// The digest by which an artifact is known: SHA-256 in lower-case hex.
+/// Returns the digest that identifies an artifact: its SHA-256 in lower-case hex.
 pub fn digest_of(artifact: &[u8]) -> String {
     Checksums::of(artifact).sha256
 }
 
 impl Extensions {
-    /// Where whoever is of this scope finds a class, and with which configuration: what a group registered itself comes
-    /// before what is installed, and a reference leads on to what it stands for.
+    /// Resolves a class name in a scope to a key and a configuration. A group's own registration takes
+    /// precedence over an installed class, and a reference resolves to its target.
     pub fn locate(&self, scope: &Scope, class: &ClassName, config: Option<&Value>) -> (Key, Option<Value>) {
         let own = Key { scope: scope.clone(), class: class.clone() };
         match self.entry_of(&own) {
@@ -61,7 +62,7 @@ impl Extensions {
         }
     }
 
-    /// What a group on a topic registered last; `None` if that is nothing.
+    /// Returns the latest registration of a group on a topic, if any.
     pub fn of_group(&self, group: &Scope) -> Option<OfGroup> {
         let table = self.table.load();
         let class = table.groups.get(group.group()?)?;
@@ -76,15 +77,16 @@ impl Extensions {
         })
     }
 
-    /// The result of registering these bytes, if they are active for the group already. Changes nothing.
+    /// Returns the result of registering these bytes if they are already active for the group. Changes
+    /// nothing.
     pub fn already_registered(&self, group: &Scope, class: &ClassName, bytes: &[u8]) -> Option<Registered> {
         let key = Key { scope: group.clone(), class: class.clone() };
-        // An error here is reported by the registration that follows.
+        // The registration that follows reports any error.
         self.unchanged(&key, &Checksums::of(bytes)).ok().flatten()
     }
 
-    /// The configuration that is set for a key. A group's own has that of the configuration file: what REST sets is
-    /// for what is installed.
+    /// Returns the class configuration for a key. A group's registration uses only the configuration file,
+    /// because the REST API configures installed classes.
     pub(super) fn config_set(&self, books: &Books, key: &Key) -> Option<Arc<Value>> {
         match key.scope {
             Scope::Installed => books.configs.get(&key.class).cloned(),
@@ -95,7 +97,7 @@ impl Extensions {
         }
     }
 
-    /// An equal artifact that is open already, for a group: it is opened once.
+    /// Returns an identical artifact that is already loaded, so that groups can share it.
     pub(super) fn held(&self, key: &Key, sha256: &str) -> Option<Arc<Version>> {
         if key.is_installed() {
             return None;
@@ -108,7 +110,7 @@ impl Extensions {
         equal.find_map(|entry| entry.opened.as_ref().ok().cloned())
     }
 
-    /// Sums up what a version counts. A reference counts nothing itself.
+    /// Adds a version's counters to the totals. A reference has no counts of its own.
     pub(super) fn enroll(&self, key: &Key, version: &Version) {
         if key.is_installed() {
             self.totals.enroll(version);
@@ -117,7 +119,7 @@ impl Extensions {
         }
     }
 
-    /// Whether a group is judged by this installed class.
+    /// Returns whether a group references this installed class.
     pub(super) fn is_referred_to(&self, class: &ClassName) -> bool {
         let table = self.table.load();
         table
@@ -126,7 +128,7 @@ impl Extensions {
             .any(|entry| entry.refers_to().is_some_and(|reference| reference.class == *class))
     }
 
-    /// Whether what a reference stands for is there, and takes what it is given.
+    /// Checks that the target of a reference exists and accepts the reference's configuration.
     pub(super) fn check_reference(&self, version: &Version) -> Result<(), RegisterError> {
         let Some(reference) = version.refers_to() else { return Ok(()) };
         if let Some(Err(reason)) = reference.config.as_ref().map(check_config_limits) {
@@ -140,7 +142,7 @@ impl Extensions {
         found.map(drop).map_err(|unavailable| RegisterError::Refused(unavailable.to_string()))
     }
 
-    /// Whether there is room for what a group registers.
+    /// Checks that a group's registration stays within the limits on groups and total size.
     pub(super) fn check_room(&self, key: &Key, checksums: &Checksums) -> Result<(), RegisterError> {
         let Some(group) = key.scope.group() else { return Ok(()) };
         let table = self.table.load();
@@ -158,7 +160,8 @@ impl Extensions {
         }
     }
 
-    /// The class that a group registered before this one: it goes when this one has come.
+    /// Returns the key of the different class that the group registered earlier, which this registration
+    /// replaces.
     pub(super) fn registered_before(&self, key: &Key) -> Option<Key> {
         let before = self.table.load().groups.get(key.scope.group()?).cloned()?;
         (before != key.class).then(|| Key { scope: key.scope.clone(), class: before })

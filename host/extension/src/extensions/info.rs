@@ -1,4 +1,4 @@
-//! What the table says of itself, for people and REST.
+//! Registry status types for the CLI and the REST API.
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -11,243 +11,247 @@ use super::table::millis;
 use super::version::Counts;
 use crate::artifact::Grant;
 
-/// What [`Extensions::register`](super::Extensions::register) did.
+/// The result of [`Registry::register`](super::Registry::register).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Registered {
-    /// What it is registered as.
+    /// The registered class.
     pub class: ClassName,
-    /// CRC32 of the artifact's bytes, eight hex digits.
+    /// CRC32 of the artifact, as eight hex digits.
     pub crc32: String,
-    /// SHA-256 of the artifact's bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
-    /// The same bytes were in force already: nothing was done.
+    /// Whether the same artifact was already active, so that nothing was done.
     pub unchanged: bool,
-    /// A version was in force before and has been replaced.
+    /// Whether a previously active version was replaced.
     pub replaced: bool,
-    /// A configuration came with it and is in force.
+    /// Whether a configuration was uploaded with the artifact and is now active.
     pub configured: bool,
-    /// It is a candidate: nothing else is in force than before, and what is said above is said of candidates.
+    /// Whether the artifact was registered as a candidate. If so, the active version is unchanged and the
+    /// other fields refer to the candidate.
     pub candidate: bool,
 }
 
-/// One entry of the table.
+/// Status of a registered extension.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ExtensionInfo {
     /// The class name.
     pub class: ClassName,
-    /// The RocketMQ group that registered it for itself, as `topic@group`; `None`: it is there for everybody.
+    /// The RocketMQ group that registered the extension, as `topic@group`. `None` for an installed extension.
     #[serde(default)]
     pub scope: Option<String>,
-    /// Of a reference: the installed extension that judges.
+    /// For a reference, the installed extension that evaluates the messages.
     #[serde(default)]
     pub refers_to: Option<ClassName>,
-    /// What it can do.
+    /// The extension kinds that it implements.
     pub kinds: Vec<Kind>,
-    /// In which form it came.
+    /// The artifact form.
     pub form: Form,
-    /// CRC32 of the bytes, eight hex digits; empty for a built-in.
+    /// CRC32 of the artifact, as eight hex digits. Empty for a built-in.
     pub crc32: String,
-    /// SHA-256 of the bytes, in lower-case hex; empty for a built-in.
+    /// SHA-256 of the artifact, in lower-case hex. Empty for a built-in.
     pub sha256: String,
-    /// The number of bytes; zero for a built-in.
+    /// Size of the artifact in bytes. Zero for a built-in.
     pub size: u64,
-    /// What the artifact says of its own version.
+    /// The version that the artifact declares.
     pub version: String,
-    /// The contract's version that it was built against.
+    /// The contract version that the artifact was built against.
     pub contract: String,
-    /// What runs: the code that `winch` or `cranelift` made of a component; `native`; `built-in`. Empty if it
-    /// was not opened.
+    /// The running code: `winch` or `cranelift` for a component, `native`, or `built-in`. Empty if the
+    /// artifact is not loaded.
     pub code: String,
-    /// What comes after Winch's code, or why nothing does.
+    /// Progress of the tier-up from Winch to Cranelift, or the reason why it will not happen.
     pub code_note: Option<String>,
-    /// The file or address that it came from.
+    /// The file or address that the artifact came from.
     pub source: String,
-    /// Begins with `in-force`, or says what keeps it from being called: `waits for a configuration: …` for instance.
+    /// Starts with `in-force` if the extension is active. Otherwise gives the reason why it cannot be called,
+    /// such as `waits for a configuration: …`.
     pub state: String,
-    /// The configuration of its class, which it is given where a binding brings none: in force, unless `state` says
-    /// that it does not take it. Without one it is given `{}`.
+    /// The class configuration, used by bindings without their own. It is active unless `state` reports that
+    /// it was rejected. If it is absent, the extension receives `{}`.
     #[serde(default)]
     pub config: Option<Value>,
-    /// Who set that: `file`, the configuration file, or `rest`, which an upload or a call was.
+    /// The source of `config`: `file` for the configuration file, or `rest` for an upload or REST call.
     #[serde(default)]
     pub config_set_by: Option<String>,
-    /// The fields of a message that it reads with that configuration, by name; empty if it does not take it.
+    /// Names of the message fields that the extension reads with `config`. Empty if it rejects that
+    /// configuration.
     #[serde(default)]
     pub reads: Vec<String>,
-    /// What it is granted beside what each component has, by its section of the configuration file.
+    /// Additional capabilities granted in the extension's section of the configuration file.
     #[serde(default)]
     pub grants: Vec<Grant>,
-    /// How long it may take for one message, in microseconds; `None` for what is built in.
+    /// Time limit per message, in microseconds. `None` for a built-in.
     pub deadline_micros: Option<u64>,
-    /// The bytes of memory that one instance may have; `None` unless it is a component.
+    /// Memory limit per instance, in bytes. `None` unless the extension is a component.
     pub memory_limit: Option<usize>,
-    /// When it came into force, in milliseconds since 1970.
+    /// Activation time, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
     pub since: SystemTime,
-    /// The last refusal of an artifact or configuration for this class, if it came after that.
+    /// The last rejection of an artifact or configuration for this class since activation.
     pub last_error: Option<String>,
-    /// When that was, in milliseconds since 1970.
+    /// Time of `last_error`, in milliseconds since the Unix epoch.
     #[serde(default, with = "millis::option")]
     pub last_error_at: Option<SystemTime>,
-    /// How many versions before this one are kept.
+    /// Number of retained previous versions.
     pub versions_kept: usize,
-    /// Those versions, the newest first.
+    /// The retained previous versions, newest first.
     #[serde(default)]
     pub kept: Vec<KeptVersion>,
-    /// How its trial stands, while it is on trial.
+    /// Progress of the trial, if one is running.
     #[serde(default)]
     pub trial: Option<TrialInfo>,
-    /// What judges beside it.
+    /// The candidate in shadow mode, if any.
     #[serde(default)]
     pub candidate: Option<CandidateInfo>,
-    /// The versions that were taken back and are not taken again unless they are forced, the last one first.
+    /// Rolled-back versions, most recent first. They are accepted again only by force.
     #[serde(default)]
     pub taken_back: Vec<TakenBackVersion>,
-    /// What artifacts with this class and this version have done since weir started.
+    /// Call statistics since startup for all artifacts with this class and version.
     pub counts: Counts,
 }
 
-/// A version that was in force before and is kept.
+/// A previously active version that is retained for rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct KeptVersion {
-    /// SHA-256 of its bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
-    /// What it says of its own version.
+    /// The version that the artifact declares.
     pub version: String,
-    /// The file or address that it came from.
+    /// The file or address that the artifact came from.
     pub source: String,
-    /// When it came into force, in milliseconds since 1970.
+    /// Activation time, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
     pub since: SystemTime,
-    /// When it left force, in milliseconds since 1970.
+    /// Deactivation time, in milliseconds since the Unix epoch.
     #[serde(default, with = "millis::option")]
     pub until: Option<SystemTime>,
-    /// Why it left force.
+    /// The reason for the deactivation.
     pub reason: String,
 }
 
-/// The trial of a version.
+/// Progress of a trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TrialInfo {
-    /// Messages that it was judged by so far: its verdicts, and those that it alone broke on.
+    /// Messages counted so far: those with a verdict, plus `failed`.
     pub judged: u64,
-    /// Messages that it broke on and the last good version did not.
+    /// Messages on which this version failed and the last good version did not.
     pub broke: u64,
-    /// After so many messages it has passed.
+    /// Number of messages after which the trial is passed.
     pub messages: u64,
-    /// What is tried is the configuration of its class: the last good version is the same, with the one before.
+    /// Whether the class configuration is on trial. The last good version is then the same artifact with the
+    /// previous configuration.
     #[serde(default)]
     pub of_configuration: bool,
-    /// What the last good version says of its own version.
+    /// The version that the last good artifact declares.
     pub last_good: String,
     /// SHA-256 of the last good version.
     pub last_good_sha256: String,
 }
 
-/// What judges beside the version in force.
+/// Status of a candidate in shadow mode.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CandidateInfo {
-    /// What it says of its own version.
+    /// The version that the artifact declares.
     pub version: String,
-    /// CRC32 of its bytes, eight hex digits.
+    /// CRC32 of the artifact, as eight hex digits.
     pub crc32: String,
-    /// SHA-256 of its bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
-    /// In which form it came.
+    /// The artifact form.
     pub form: Form,
-    /// The number of bytes.
+    /// Size of the artifact in bytes.
     pub size: u64,
-    /// The address that it came from.
+    /// The address that the artifact came from.
     pub source: String,
-    /// When it came, in milliseconds since 1970.
+    /// Upload time, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
     pub since: SystemTime,
-    /// `judging`, or why it is not: `stopped: …`, `not loaded: …`.
+    /// `judging` while the candidate runs, otherwise `stopped: …` or `not loaded: …`.
     pub state: String,
-    /// The configuration that came with it.
+    /// The configuration uploaded with the candidate.
     #[serde(default)]
     pub config: Option<Value>,
 }
 
-/// A version that was taken back.
+/// A version that was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TakenBackVersion {
-    /// SHA-256 of its bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
-    /// What it says of its own version.
+    /// The version that the artifact declares.
     pub version: String,
-    /// Why it was taken back.
+    /// The reason for the rollback.
     pub reason: String,
-    /// When, in milliseconds since 1970.
+    /// Time of the rollback, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
     pub at: SystemTime,
 }
 
-/// What [`Extensions::rollback`](super::Extensions::rollback) did.
+/// The result of [`Registry::rollback`](super::Registry::rollback).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RolledBack {
     /// The class.
     pub class: ClassName,
-    /// SHA-256 of what is in force now.
+    /// SHA-256 of the artifact that is now active.
     pub sha256: String,
-    /// What it says of its own version.
+    /// The version that is now active.
     pub version: String,
-    /// SHA-256 of what was in force, and is not taken again unless it is forced.
+    /// SHA-256 of the rolled-back artifact, which is accepted again only by force.
     pub from_sha256: String,
-    /// What that says of its own version.
+    /// The version that was rolled back.
     pub from_version: String,
-    /// The configuration that the version had came back with it: it does not take the later one.
+    /// Whether the restored version's configuration was restored too, because it rejects the newer one.
     pub configuration_too: bool,
 }
 
-/// A file of the drop folder that is not in force, and why.
+/// An inactive file in the plugin directory, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RefusedFile {
-    /// The file.
+    /// Path of the file.
     pub path: PathBuf,
-    /// The class that it declares, as far as that could be read.
+    /// The class that the file declares, if that could be read.
     pub class: Option<ClassName>,
-    /// Why it was refused.
+    /// The reason why the file is inactive.
     pub reason: String,
-    /// When, in milliseconds since 1970.
+    /// When the file became inactive, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
     pub since: SystemTime,
 }
 
-/// What an artifact is, without registering it.
+/// Metadata of an artifact that was loaded without being registered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Inspection {
-    /// The class that it declares.
+    /// The class that the artifact declares.
     pub class: ClassName,
-    /// What it can do.
+    /// The extension kinds that it implements.
     pub kinds: Vec<Kind>,
-    /// In which form it is.
+    /// The artifact form.
     pub form: Form,
-    /// What it says of its own version.
+    /// The version that the artifact declares.
     pub version: String,
-    /// The contract's version that it was built against.
+    /// The contract version that the artifact was built against.
     pub contract: String,
-    /// CRC32 of the bytes, eight hex digits.
+    /// CRC32 of the artifact, as eight hex digits.
     pub crc32: String,
-    /// SHA-256 of the bytes, in lower-case hex.
+    /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
-    /// The number of bytes.
+    /// Size of the artifact in bytes.
     pub size: u64,
-    /// The JSON Schema of its configuration.
+    /// JSON Schema of the configuration.
     pub schema: Value,
-    /// The fields of a message that it reads when it is not configured, by name; `None` if it needs a
-    /// configuration first.
+    /// Names of the message fields that the extension reads when unconfigured. `None` if it requires a
+    /// configuration.
     #[serde(default)]
     pub reads: Option<Vec<String>>,
-    /// Why it does, in its words.
+    /// The extension's error message if it requires a configuration.
     #[serde(default)]
     pub reads_note: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The nouns that the table is made of: class names, kinds, forms, keys, checksums.
+//! Basic registry types: class names, kinds, forms, keys and checksums.
 
 use std::sync::Arc;
 
@@ -7,37 +7,37 @@ use sha2::{Digest as _, Sha256};
 
 use crate::courtesy::in_pieces;
 
-/// The name that an extension goes by: letters, digits and `._-$`, at most [`ClassName::MAX_BYTES`].
+/// The name of an extension: letters, digits and `._-$`, at most [`ClassName::MAX_BYTES`] long.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ClassName(Arc<str>);
 
 impl ClassName {
-    /// The longest class name that is taken.
+    /// Maximum length of a class name.
     pub const MAX_BYTES: usize = 255;
 
-    /// Checks a class name.
+    /// Validates a class name.
     ///
     /// # Errors
-    /// A sentence that names what is wrong.
+    /// Returns a message if the length or a character is invalid.
     pub fn new(text: &str) -> Result<Self, String> {
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '$');
         if text.is_empty() || text.len() > Self::MAX_BYTES {
             return Err(format!(
-                "a class name has 1 to {} characters, this one has {}",
+                "a class name must have 1 to {} characters, but has {}",
                 Self::MAX_BYTES,
                 text.len()
             ));
         }
         match text.chars().find(|c| !good(*c)) {
             Some(bad) => {
-                Err(format!("class name {text:?} holds {bad:?}; letters, digits and ._-$ are allowed"))
+                Err(format!("class name {text:?} contains {bad:?}; only letters, digits and ._-$ are allowed"))
             }
             None => Ok(Self(text.into())),
         }
     }
 
-    /// The name as text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -63,23 +63,23 @@ impl std::fmt::Display for ClassName {
     }
 }
 
-/// For whom an extension is registered.
+/// The visibility of a registration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Scope {
-    /// For everybody: drop folder, REST, command line.
+    /// Visible to all clients. Registered through the plugin directory, the REST API or the CLI.
     Installed,
-    /// For a RocketMQ group on one topic, which registered it there itself: `topic@group`.
+    /// Visible only to the RocketMQ group that registered it, on one topic. The value is `topic@group`.
     Group(String),
 }
 
 impl Scope {
-    /// That of a group on a topic. Neither name has an `@`.
+    /// Returns the scope of a group on a topic. Neither name can contain `@`.
     pub fn of_group(topic: &str, group: &str) -> Self {
         Self::Group(format!("{topic}@{group}"))
     }
 
-    /// `topic@group`; `None` for everybody.
+    /// Returns `topic@group`, or `None` for the installed scope.
     pub fn group(&self) -> Option<&str> {
         match self {
             Self::Installed => None,
@@ -88,22 +88,22 @@ impl Scope {
     }
 }
 
-/// What the table is keyed by.
+/// The key of a registration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
-    /// For whom.
+    /// The visibility of the registration.
     pub scope: Scope,
-    /// By which name.
+    /// The class name.
     pub class: ClassName,
 }
 
 impl Key {
-    /// The key of a class that is there for everybody.
+    /// Returns the key of an installed class.
     pub fn installed(class: ClassName) -> Self {
         Self { scope: Scope::Installed, class }
     }
 
-    /// Whether it is there for everybody.
+    /// Returns whether the key is in the installed scope.
     pub(super) fn is_installed(&self) -> bool {
         self.scope == Scope::Installed
     }
@@ -118,18 +118,18 @@ impl std::fmt::Display for Key {
     }
 }
 
-/// What an extension can do.
+/// The function that an extension provides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Judges messages.
+    /// Evaluates messages.
     Filter,
-    /// Answers which topics there are.
+    /// Selects the topics in a listing.
     Lister,
 }
 
 impl Kind {
-    /// The word for people: `filter` or `lister`.
+    /// Returns the display name: `filter` or `lister`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Filter => "filter",
@@ -144,22 +144,22 @@ impl std::fmt::Display for Kind {
     }
 }
 
-/// In which form an extension came.
+/// The form of an extension's artifact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Form {
-    /// A shared library, trusted; from the drop folder only.
+    /// A trusted shared library, loaded only from the plugin directory.
     Native,
-    /// A WebAssembly component, sandboxed.
+    /// A sandboxed WebAssembly component.
     Component,
-    /// A name: of an extension that is installed here. What a group may register in the place of its own.
+    /// The name of an installed extension, which a group can register instead of its own artifact.
     Reference,
-    /// Part of weir.
+    /// Built into weir.
     BuiltIn,
 }
 
 impl Form {
-    /// The word for people: `native`, `component` or `built-in`.
+    /// Returns the display name: `native`, `component`, `reference` or `built-in`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Native => "native",
@@ -170,20 +170,20 @@ impl Form {
     }
 }
 
-/// What tells one artifact from another. The CRC32 says whether a registration has changed, the SHA-256
-/// is the artifact's identity.
+/// Checksums of an artifact. The CRC32 shows whether a registration has changed, and the SHA-256 is the
+/// artifact's identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checksums {
-    /// CRC32 (the one of zip and Java) of the bytes.
+    /// CRC32, as computed by zip and Java.
     pub crc32: u32,
-    /// SHA-256 of the bytes, in lower-case hex.
+    /// SHA-256, in lower-case hex.
     pub sha256: String,
-    /// Number of bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
 impl Checksums {
-    /// Those of some bytes.
+    /// Computes the checksums of `bytes`.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         let (mut crc32, mut sha256) = (crc32fast::Hasher::new(), Sha256::new());
         for piece in in_pieces(bytes) {
@@ -194,17 +194,17 @@ impl Checksums {
     }
 }
 
-/// Bytes in lower-case hex.
+/// Encodes bytes as lower-case hex.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {
-        write!(text, "{byte:02x}").expect("a String takes everything");
+        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
     }
     text
 }
 
-/// Kinds for a sentence: `filter and lister`.
+/// Formats kinds for a message: `filter and lister`.
 pub(crate) fn kinds_in_words(kinds: &[Kind]) -> String {
     kinds.iter().map(|kind| kind.as_str()).collect::<Vec<_>>().join(" and ")
 }

@@ -1,4 +1,4 @@
-//! What the door asks of whoever opens artifacts.
+//! The interface through which the registry opens artifacts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,10 +6,9 @@ use std::sync::Arc;
 use super::key::Form;
 use crate::artifact::{Limits, Loaded, Loader, LoaderFigures, OpenError};
 
-/// Opens artifacts: [`Loader`], behind a trait so that the rules of the door are tested without a
-/// compiler.
+/// Opens artifacts. [`Loader`] implements it; the trait lets tests exercise the registry without a compiler.
 pub(crate) trait Opener: Send + Sync {
-    /// Which form the bytes have, or what else they are.
+    /// Detects the artifact form, or reports what else the bytes are.
     fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError>;
 
     /// Opens a component.
@@ -24,7 +23,7 @@ pub(crate) trait Opener: Send + Sync {
         limits: Limits,
     ) -> Result<Arc<dyn Loaded>, OpenError>;
 
-    /// What that has cost.
+    /// Returns the loading metrics.
     fn figures(&self) -> LoaderFigures {
         LoaderFigures::default()
     }

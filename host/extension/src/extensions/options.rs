@@ -1,4 +1,5 @@
-//! What the table is opened with: `[plugins]` and `[extensions."…"]` of the configuration.
+//! Registry options, from `[plugins]` and `[extensions."…"]` in the configuration file, and the limiter for
+//! concurrent loads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -12,48 +13,48 @@ use super::trial::TrialRule;
 use crate::artifact::{Limits, LoaderOptions};
 use crate::child::ChildCommand;
 
-/// What [`Extensions::open`](super::Extensions::open) needs to know.
+/// Options for [`Registry::open`](super::Registry::open).
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where registrations, their artifacts, compiled code and copies of native libraries are kept; made
-    /// if missing.
+    /// Directory for registrations, artifacts, compiled code and copies of native libraries. Created if
+    /// missing.
     pub folder: PathBuf,
-    /// How the children that compile components and try libraries are started. There is one way: as this very
-    /// program, with the argument `child`.
+    /// Command for the child processes that compile components and probe libraries. It is always the current
+    /// executable with the argument `child`.
     pub child: ChildCommand,
-    /// Components of this many bytes and more run Winch's code until that of Cranelift is ready. Default:
+    /// Components of at least this many bytes run Winch code until the Cranelift code is ready. Default:
     /// [`LoaderOptions::WINCH_FROM`].
     pub winch_from: usize,
-    /// The most native libraries that are held open: they are never closed. Default: 256.
+    /// Maximum number of loaded native libraries. They are never unloaded. Default: 256.
     pub max_native_libraries: usize,
-    /// The largest artifact that is taken, in bytes. Default: 64 MiB.
+    /// Maximum artifact size in bytes. Default: 64 MiB.
     pub max_artifact_size: u64,
-    /// The digests (lower-case hex) of the native libraries that may be loaded; all, if there is no list.
+    /// Allow list of native library digests, in lower-case hex. `None` allows all libraries.
     pub native_sha256: Option<BTreeSet<String>>,
-    /// How many versions before the one in force are kept. Default: 2.
+    /// Number of previous versions to retain. Default: 2.
     pub keep_versions: usize,
-    /// When a new version is taken back by itself. Needs a version that is kept.
+    /// The rule for automatic rollback of a new version. Requires a retained previous version.
     pub trial: TrialRule,
-    /// How many artifacts are opened at once; each may take a core and some hundred MiB while a large
-    /// component is compiled. One that takes more than some seconds goes on beside them. Default: 2.
+    /// Maximum number of concurrent artifact loads. Compiling a large component can take a core and several
+    /// hundred MiB. A load that runs longer than five seconds stops counting towards this limit. Default: 2.
     pub concurrent_loads: usize,
-    /// What an extension may use that is not listed in `classes`.
+    /// Limits for extensions that are not listed in `classes`.
     pub limits: Limits,
-    /// By class name: what the configuration file says of it.
+    /// Per-class settings from the configuration file.
     pub classes: BTreeMap<ClassName, ClassOptions>,
 }
 
-/// What the configuration file says of one extension.
+/// The configuration file's settings for one extension.
 #[derive(Clone, Debug)]
 pub struct ClassOptions {
-    /// What it may use.
+    /// Resource limits.
     pub limits: Limits,
-    /// Its configuration: wins over what REST has set, and cannot be changed by REST.
+    /// Class configuration. It overrides one set through the REST API and cannot be changed there.
     pub config: Option<Value>,
 }
 
 impl Options {
-    /// The defaults, with this folder and these limits.
+    /// Returns the default options with the given directory and limits.
     pub fn new(folder: PathBuf, limits: Limits) -> Self {
         let loader = LoaderOptions::new(folder);
         Self {
@@ -83,7 +84,7 @@ impl Options {
     pub(super) fn limits_of(&self, class: Option<&ClassName>) -> Limits {
         match class {
             Some(class) => self.classes.get(class).map_or(self.limits, |options| options.limits),
-            // It may be one that is granted something: until that is known it has what any of them has.
+            // The class is not known yet and may need a grant, so use the union of all grants.
             None => {
                 let granted = self.classes.values().flat_map(|options| options.limits.grants.list());
                 Limits { grants: granted.collect(), ..self.limits }
@@ -96,31 +97,31 @@ impl Options {
     }
 }
 
-/// How long opening an artifact may take before it makes room for others that wait: most take a fraction of it.
+/// A load that takes longer than this gives its permit to a waiting load. Most loads take a fraction of this.
 const QUICK: Duration = Duration::from_secs(5);
 
-/// How many that take longer may go on beside those that have a place. Each is a child that is content with what others
-/// leave it of the processors, and has a gigabyte of memory at most.
+/// Maximum number of slow loads that continue without a permit. Each is a low-priority child process with at
+/// most 1 GiB of memory.
 const MOST_SLOW: usize = 6;
 
-/// Places for a number of things that may happen at once. What takes long does not keep others out: it gives its place
-/// up to the next one that waits, and goes on beside.
+/// Semaphore for concurrent loads. A slow load does not block others: it gives its permit to the next waiter
+/// and continues without one.
 pub(super) struct Permits {
     places: Mutex<Places>,
-    /// A place is free, or something slow has ended.
+    /// Signalled when a permit is released or a slow load ends.
     changed: Condvar,
     quick: Duration,
 }
 
 struct Places {
     free: usize,
-    /// Who has a place, by number, and since when; the oldest first.
+    /// Id and acquisition time of each permit holder, oldest first.
     held: VecDeque<(u64, Instant)>,
     slow: usize,
     next: u64,
 }
 
-/// The right to go on, until it is dropped.
+/// A permit, released on drop.
 pub(super) struct Permit<'a> {
     of: &'a Permits,
     number: u64,
@@ -136,7 +137,7 @@ impl Permits {
         Self { places: Mutex::new(places), changed: Condvar::new(), quick }
     }
 
-    /// Waits for its turn.
+    /// Waits for a permit.
     pub(super) fn take(&self) -> Permit<'_> {
         let mut places = self.places.lock();
         while places.free == 0 {
@@ -157,7 +158,7 @@ impl Permits {
 }
 
 impl Places {
-    /// The oldest one makes room, if that is needed still, and it is slow.
+    /// Reclaims the oldest holder's permit if that load is slow and no permit is free.
     fn make_room(&mut self, quick: Duration) {
         let is_slow = self.held.front().is_some_and(|(_, since)| since.elapsed() >= quick);
         if self.free == 0 && self.slow < MOST_SLOW && is_slow {
@@ -187,13 +188,13 @@ mod tests {
 
     use super::*;
 
-    /// Takes one more, which is not to be had before `given_back` was called.
+    /// Asserts that acquiring another permit blocks until `release` is called.
     fn waits(permits: &Permits, give_back: impl FnOnce()) {
         let given_back = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let next = scope.spawn(|| {
                 let _permit = permits.take();
-                assert!(given_back.load(Ordering::SeqCst), "it did not wait");
+                assert!(given_back.load(Ordering::SeqCst), "the permit was acquired too early");
             });
             given_back.store(true, Ordering::SeqCst);
             give_back();
@@ -202,14 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_quick_is_waited_for() {
+    fn waits_for_fast_loads() {
         let permits = Permits::with_quick(2, Duration::from_secs(3600));
         let (one, _other) = (permits.take(), permits.take());
         waits(&permits, || drop(one));
     }
 
     #[test]
-    fn what_is_slow_makes_room_for_others_up_to_a_number() {
+    fn limited_number_of_slow_loads_give_up_their_permits() {
         let permits = Permits::with_quick(2, Duration::ZERO);
         let mut slow: Vec<_> = (0..2 + MOST_SLOW).map(|_| permits.take()).collect();
         waits(&permits, || drop(slow.pop()));

@@ -1,8 +1,8 @@
-//! References: a group that registers one is filtered by an extension that is installed here.
+//! References, which let a RocketMQ group use an installed extension as its filter.
 //!
-//! Written as `weir:class=demo.LateFlights`, or with a configuration behind it:
-//! `weir:class=demo.LateFlights {"minutes": 5}`. It is kept as an artifact is, by its text; what it refers to is found
-//! when somebody judges by it, so that a new version of that is in force for it at once.
+//! The syntax is `weir:class=demo.LateFlights`, optionally followed by a configuration:
+//! `weir:class=demo.LateFlights {"minutes": 5}`. The text is stored like an artifact. The target is resolved
+//! at evaluation time, so a new version of the target applies immediately.
 
 use std::sync::Arc;
 
@@ -14,37 +14,37 @@ use crate::filter::{Broke, BrokeKind, MessageFilter};
 use crate::lister::TopicLister;
 use crate::message::Field;
 
-/// What a reference begins with.
+/// Prefix of every reference.
 const HEAD: &str = "weir:class=";
 
-/// An extension that is installed, and how it is configured where it is referred to.
+/// A reference to an installed extension, with an optional configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
-    /// Its class name.
+    /// The target class.
     pub class: ClassName,
-    /// Its configuration there; without one, that of its class.
+    /// The configuration for this reference. If `None`, the target's class configuration is used.
     pub config: Option<Value>,
 }
 
 impl Reference {
-    /// Whether these bytes are to be read as one.
+    /// Returns whether the bytes start like a reference.
     pub fn is_one(bytes: &[u8]) -> bool {
         bytes.starts_with(HEAD.as_bytes())
     }
 
-    /// Reads one.
+    /// Parses a reference.
     ///
     /// # Errors
-    /// A sentence that names what is wrong.
+    /// Returns a message if the prefix, class name or configuration is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let expected = || format!("expected {HEAD}NAME, or {HEAD}NAME and a configuration in JSON");
+        let expected = || format!("expected {HEAD}NAME, optionally followed by a JSON configuration");
         let rest = text.trim().strip_prefix(HEAD).ok_or_else(expected)?;
         let (class, config) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         let class = ClassName::new(class).map_err(|reason| format!("{reason}; {}", expected()))?;
         let config = match config.trim() {
             "" => None,
             json => Some(serde_json::from_str(json).map_err(|error| {
-                format!("the configuration of {class} is not JSON: {error}; {}", expected())
+                format!("the configuration of {class} is not valid JSON: {error}; {}", expected())
             })?),
         };
         Ok(Self { class, config })
@@ -58,7 +58,7 @@ impl std::fmt::Display for Reference {
     }
 }
 
-/// A reference as the table holds it, under the name that its group gave it. Nothing is ever made from it.
+/// A reference in the registry, under the class name that its group chose. It is never instantiated.
 pub(super) struct Referring {
     description: Description,
     to: Reference,
@@ -77,7 +77,7 @@ impl Referring {
     }
 
     fn is_none(&self) -> Broke {
-        let reason = format!("it is a reference; {} is what judges", self.to.class);
+        let reason = format!("a reference cannot be instantiated; use its target {}", self.to.class);
         Broke { kind: BrokeKind::Error, reason }
     }
 }
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reference_is_read_with_its_configuration() {
+    fn parses_references_with_and_without_configuration() {
         let class = ClassName::new("demo.A").unwrap();
         let config = Some(json!({ "minutes": 5 }));
         for (text, config) in [
@@ -125,11 +125,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_told() {
+    fn invalid_reference_reports_cause() {
         for (text, reason) in [
-            ("weir:class=", "a class name has 1 to 255 characters"),
-            ("weir:class=a/b", "class name \"a/b\" holds '/'"),
-            ("weir:class=a {", "the configuration of a is not JSON"),
+            ("weir:class=", "a class name must have 1 to 255 characters"),
+            ("weir:class=a/b", "class name \"a/b\" contains '/'"),
+            ("weir:class=a {", "the configuration of a is not valid JSON"),
             ("weir:klass=a", "expected weir:class=NAME"),
         ] {
             let error = Reference::parse(text).unwrap_err();

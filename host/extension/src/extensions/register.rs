@@ -1,8 +1,8 @@
-//! The one door: from bytes to the version in force.
+//! Registration, from raw bytes to an active version.
 //!
-//! read whole and bounded → checksums → unchanged? → which form → open → describe → check class, kinds,
-//! schema, configurations → keep on disk → swap. Whatever goes wrong before the swap leaves everything
-//! as it was.
+//! An artifact is read within the size limit and checksummed. Unless it is already active, its form is
+//! detected and it is loaded and described. Its class, kinds, schema and configurations are then validated,
+//! it is persisted, and the table is swapped. An error before the swap leaves the registry unchanged.
 
 mod commit;
 mod file;
@@ -28,48 +28,49 @@ use super::{Books, Door, Extensions, Source, no_config};
 use crate::message::Field;
 pub(super) use file::{Over, Refused};
 
-/// What is to be registered, read and measured.
+/// An artifact that has been read and checksummed and is waiting to be registered.
 pub(super) struct Arrival {
-    /// For whom.
+    /// The scope to register in.
     pub scope: Scope,
     pub bytes: Bytes,
     pub checksums: Checksums,
     pub origin: Origin,
-    /// The class that the request named.
+    /// The class named in the request.
     pub declared: Option<ClassName>,
-    /// The configuration that came along.
+    /// The configuration uploaded with the artifact.
     pub config: Option<Arc<Value>>,
-    /// It is taken without a trial, although it was taken back before, or refuses the configuration of a binding.
+    /// Whether to activate without a trial, even if the artifact was rolled back or rejects a binding's
+    /// configuration.
     pub force: bool,
 }
 
 impl Arrival {
-    /// What it is registered under, as this class.
+    /// Returns the registry key for this artifact as `class`.
     fn key(&self, class: &ClassName) -> Key {
         Key { scope: self.scope.clone(), class: class.clone() }
     }
 }
 
-/// A refusal, and the class that it concerns as far as that is known.
+/// A registration error, with the affected class if it is known.
 pub(super) struct Failure {
     pub class: Option<ClassName>,
-    /// Of the bytes of a file that was read.
+    /// Digest of the file, if it could be read.
     pub sha256: Option<String>,
     pub error: RegisterError,
 }
 
 impl Extensions {
-    /// The one door. Reads, sniffs, checks and loads an artifact, and swaps it in. Of several at once
-    /// for one class, the one that swaps last stays.
+    /// Reads, validates, loads and activates an artifact. If registrations for one class run concurrently,
+    /// the last to swap wins.
     ///
-    /// Blocks while a component is compiled; call it off the async threads.
+    /// Blocks while a component is compiled, so do not call it on an async thread.
     ///
     /// # Errors
-    /// Each leaves the version in force as it was, and is shown in [`list`](Self::list) (a refused file
-    /// in [`refused`](Self::refused)).
+    /// On any error, the active version is unchanged. The error is shown in [`list`](Self::list), or for a
+    /// file in [`rejected_files`](Self::rejected_files).
     pub fn register(&self, source: Source) -> Result<Registered, RegisterError> {
         let Some(door) = &self.door else {
-            return Err(RegisterError::Refused("this table holds built-in extensions only".to_owned()));
+            return Err(RegisterError::Refused("this registry holds only built-in extensions".to_owned()));
         };
         match source {
             Source::File(path) => self.register_file(door, &path),
@@ -82,12 +83,12 @@ impl Extensions {
                 let books = self.books.lock();
                 match &result {
                     Ok(registered) => self.forgive(&books, &key, &registered.sha256),
-                    // It was told once, when that happened; clients send again and again.
+                    // The rollback was already logged, and clients resend the artifact repeatedly.
                     Err(error @ RegisterError::TakenBack { .. }) => {
-                        debug!(class = %key, %error, "upload not taken");
+                        debug!(class = %key, %error, "upload of a rolled-back version rejected");
                     }
                     Err(error) => {
-                        warn!(class = %key, %error, "upload refused{}", self.stays(Some(&key)));
+                        warn!(class = %key, %error, "upload rejected{}", self.stays(Some(&key)));
                         self.note_error(&books, &key, &error.to_string(), None);
                     }
                 }
@@ -97,10 +98,10 @@ impl Extensions {
         }
     }
 
-    /// An upload, measured, with what it declared of itself.
+    /// Validates the size, declared checksums and configuration limits of an upload.
     pub(super) fn arrived(&self, source: Source) -> Result<(&Door, Arrival), RegisterError> {
         let Some(door) = &self.door else {
-            return Err(RegisterError::Refused("this table holds built-in extensions only".to_owned()));
+            return Err(RegisterError::Refused("this registry holds only built-in extensions".to_owned()));
         };
         let (class, bytes, crc32, sha256, config, force, from) = match source {
             Source::Upload { class, bytes, crc32, sha256, config, force, from } => {
@@ -113,7 +114,7 @@ impl Extensions {
                     Arrival { scope: group, bytes, checksums, origin, declared, config, force: false };
                 return Ok((door, arrival));
             }
-            Source::File(_) => return Err(RegisterError::Refused("a file is not sent".to_owned())),
+            Source::File(_) => return Err(RegisterError::Refused("expected an upload, but the source is a file".to_owned())),
         };
         let checksums = door.measure(&bytes, crc32, sha256.as_deref())?;
         if let Some(Err(reason)) = config.as_ref().map(check_config_limits) {
@@ -127,13 +128,13 @@ impl Extensions {
         Ok((door, Arrival { scope, bytes, checksums, origin, declared: Some(class), config, force }))
     }
 
-    /// Opens an artifact and says what it is, without registering it.
+    /// Loads an artifact and returns its metadata without registering it.
     ///
     /// # Errors
-    /// As [`register`](Self::register), as far as they concern the artifact alone.
+    /// Fails like [`register`](Self::register), for causes that concern only the artifact.
     pub fn inspect(&self, path: &Path) -> Result<Inspection, RegisterError> {
         let Some(door) = &self.door else {
-            return Err(RegisterError::Refused("this table holds built-in extensions only".to_owned()));
+            return Err(RegisterError::Refused("this registry holds only built-in extensions".to_owned()));
         };
         let bytes = read_whole(path, door.options.max_artifact_size)?;
         let checksums = Checksums::of(&bytes);
@@ -160,15 +161,16 @@ impl Extensions {
         })
     }
 
-    /// What a refusal leaves as it is, for the end of a sentence; nothing if nothing of that key is in force.
+    /// Returns a log message suffix that names the version that remains active, or an empty string if there
+    /// is none.
     fn stays(&self, key: Option<&Key>) -> String {
         let entry = key.and_then(|key| self.entry_of(key)).filter(|entry| entry.opened.is_ok());
         entry.map_or_else(String::new, |entry| {
-            format!("; version {} stays in force", entry.registration.in_force.version)
+            format!("; version {} remains active", entry.registration.in_force.version)
         })
     }
 
-    /// From measured bytes to the swap.
+    /// Loads, validates and activates a checksummed artifact.
     pub(super) fn admit(&self, door: &Door, arrival: &Arrival) -> Result<Registered, Failure> {
         let Arrival { scope, bytes, checksums, origin, declared, config, .. } = arrival;
         let expected = declared.clone().or_else(|| self.expected_of(origin));
@@ -181,13 +183,13 @@ impl Extensions {
             return Ok(registered);
         }
         if let Some(class) = &expected {
-            // Nothing is compiled in vain, each time that it is sent.
+            // Check before loading, so that a rolled-back artifact is not compiled each time it is sent.
             let key = arrival.key(class);
             let set = config.clone().or_else(|| self.config_set(&self.books.lock(), &key));
             self.check_taken_back(class, arrival, set.as_deref()).map_err(failed)?;
         }
         let permit = door.loads.take();
-        // An equal artifact may have come into force while we waited for our turn.
+        // An identical artifact may have been activated while this thread waited for the permit.
         if let Some(class) = declared
             && let Some(registered) = self.unchanged(&arrival.key(class), checksums).map_err(failed)?
             && let Some(registered) = self.configure_unchanged(registered, config.as_ref()).map_err(failed)?
@@ -195,11 +197,11 @@ impl Extensions {
             return Ok(registered);
         }
         let held = expected.as_ref().and_then(|class| self.held(&arrival.key(class), &checksums.sha256));
-        // What another group has registered, and is open, is on disk.
+        // An artifact that is already loaded for another group is also already on disk.
         let (version, staged) = match held {
             Some(version) => (version, None),
             None => thread::scope(|scope| {
-                // The disk takes about as long as opening what is compiled already.
+                // Write and load concurrently: the write takes about as long as loading cached code.
                 let stage = || door.store.stage(&checksums.sha256, bytes);
                 let staging = thread::Builder::new().spawn_scoped(scope, stage);
                 let version = door.open(bytes, checksums, form, origin, expected.as_ref())?;
@@ -224,7 +226,7 @@ impl Extensions {
         })
     }
 
-    /// What was wrong with what came after these bytes is over once they are sent again and in force.
+    /// Clears the entry's last error when the active artifact is registered again.
     fn forgive(&self, books: &MutexGuard<'_, Books>, key: &Key, sha256: &str) {
         if let Some(entry) = self.entry_of(key)
             && entry.last_error.is_some()

@@ -1,7 +1,7 @@
-//! Back to the version before: by hand here, and by a trial that was not passed.
+//! Rollback to a previous version, either manually or after a failed trial.
 //!
-//! The bytes that were gone back from are remembered, with the configuration and the weir that they were in
-//! force with: neither the drop folder nor whoever sends them again brings them back, unless they are forced.
+//! The rolled-back artifact is recorded with the configuration and weir version that it ran with. Neither the
+//! plugin directory nor another upload activates it again unless it is forced.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,15 +20,15 @@ use super::trial::OnTrial;
 use super::version::{Configured, Version};
 use super::{Books, Extensions, no_config};
 
-/// How many versions that were taken back are remembered for one class, the last ones.
+/// Maximum number of rolled-back versions recorded per class. The most recent are retained.
 const MAX_TAKEN_BACK: usize = 64;
 
-/// Why a version is gone back from, in a sentence.
+/// The cause of a rollback, with a description.
 pub(super) enum Reason {
     Asked(String),
-    /// The same, whatever bindings bring.
+    /// A manual rollback that ignores the configurations of bindings.
     Forced(String),
-    /// It broke too often on trial.
+    /// The version failed its trial.
     Broke(String),
 }
 
@@ -40,24 +40,26 @@ impl Reason {
     }
 }
 
-/// What a version before is in force with.
+/// The configuration with which a previous version is reactivated.
 struct Takes {
     default: Result<Arc<Configured>, Refusal>,
     config: Option<Arc<Value>>,
-    /// Set if that is not the one of now.
+    /// Set if `config` differs from the current class configuration.
     restored: Option<Value>,
 }
 
 impl Extensions {
-    /// Goes back to the newest version that is kept, durably. The one that was in force is not taken again
-    /// unless it is forced. Its class keeps its configuration; only if the version before does not take that,
-    /// the one that it had comes back with it. With `force` also if it does not take what a binding brings:
-    /// that one's messages wait then.
+    /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
+    /// accepted again only by force.
     ///
-    /// Blocks while the version is opened, mostly from code that was kept; call it off the async threads.
+    /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
+    /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
+    /// rejects a binding's configuration, and delivery pauses for that binding.
+    ///
+    /// Blocks while the version is loaded, usually from cached code, so do not call it on an async thread.
     ///
     /// # Errors
-    /// Each leaves the version in force as it is.
+    /// On any error, the active version is unchanged.
     pub fn rollback(&self, class: &ClassName, by: &str, force: bool) -> Result<RolledBack, RollbackError> {
         loop {
             let entry = self.entry(class).ok_or_else(|| RollbackError::Missing { class: class.clone() })?;
@@ -71,12 +73,12 @@ impl Extensions {
             let version = self.reopen(&entry.registration.key, record).map_err(|reason| {
                 RollbackError::Refused { class: class.clone(), version: record.version.clone(), reason }
             })?;
-            // Two builds may say the same of themselves.
+            // Two builds can declare the same version.
             let build = match record.version == entry.registration.in_force.version {
-                true => format!(", sha256 {},", record.checksums.sha256),
+                true => format!(", sha256 {}", record.checksums.sha256),
                 false => String::new(),
             };
-            let text = format!("rolled back to version {}{build} by hand ({by})", record.version);
+            let text = format!("manually rolled back to version {}{build} ({by})", record.version);
             let reason = if force { Reason::Forced(text) } else { Reason::Asked(text) };
             if let Some(rolled_back) = self.go_back(&entry, record, &version, &reason)? {
                 return Ok(rolled_back);
@@ -84,7 +86,8 @@ impl Extensions {
         }
     }
 
-    /// Puts `record` of the kept ones of an entry into force. `None` if the entry has changed meanwhile.
+    /// Activates `record`, a previous version of `entry`. Returns `None` if the entry has changed in the
+    /// meantime.
     pub(super) fn go_back(
         &self,
         entry: &Arc<Entry>,
@@ -93,7 +96,7 @@ impl Extensions {
         why: &Reason,
     ) -> Result<Option<RolledBack>, RollbackError> {
         let reason = why.text();
-        let door = self.door.as_ref().expect("versions are kept behind a door");
+        let door = self.door.as_ref().expect("a registry with previous versions has a loader");
         let Registration { key, in_force, kept, taken_back, .. } = &entry.registration;
         let class = &key.class;
         let Takes { default, config, restored } = self.takes(entry, record, version, why)?;
@@ -129,7 +132,7 @@ impl Extensions {
         let older = kept.iter().filter(|kept| kept.checksums.sha256 != rolled_back.sha256);
         let others = taken_back.iter().filter(|known| known.checksums.sha256 != rolled_back.from_sha256);
         let candidate = entry.candidate_beside(&rolled_back.sha256, config.as_ref());
-        // What the version that is gone was configured with has still to show that it is good.
+        // A configuration that was set for the rolled-back version still has to pass its own trial.
         let trial = self.trial_of_configuration(entry, &rolled_back.sha256, config.as_ref());
         let registration = Registration {
             key: key.clone(),
@@ -151,13 +154,13 @@ impl Extensions {
         if let Some(config) = config.as_ref().filter(|_| key.is_installed()) {
             books.configs.insert(class.clone(), Arc::clone(config));
         }
-        // Files that hold what was gone back from are listed as refused, and looked at again when something
-        // else changes: the configuration, say.
+        // List files that contain the rolled-back artifact as rejected. They are retried after another
+        // change, such as a new configuration.
         let Books { files, refused, .. } = &mut *books;
         for (path, taken) in files {
             if key.is_installed() && taken.class == *class && taken.sha256 == rolled_back.from_sha256 {
                 taken.sha256.clear();
-                let reason = format!("version {} was taken back: {reason}", rolled_back.from_version);
+                let reason = format!("version {} was rolled back: {reason}", rolled_back.from_version);
                 let file = RefusedFile { path: path.clone(), class: Some(class.clone()), reason, since: now };
                 let sha256 = Some(rolled_back.from_sha256.clone());
                 refused
@@ -165,17 +168,17 @@ impl Extensions {
             }
         }
         if let Err(error) = door.store.write_files(&books.files, &books.conflicting) {
-            // After a restart it is refused all the same, and not listed until it changes.
-            warn!(%class, %error, "that files were refused is not kept");
+            // After a restart the file is still not activated, but is not listed until it changes.
+            warn!(%class, %error, "failed to persist the list of rejected files");
         }
         warn!(
             class = %key, version = rolled_back.version, from = rolled_back.from_version, from_sha256 = rolled_back.from_sha256,
-            reason, "extension went back to the version before"
+            reason, "extension rolled back to its previous version"
         );
         let stale = entry.registration.artifacts();
         let opened = Ok(Arc::clone(version));
         let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
-        // Before anybody can see that it is gone: whoever does finds it counted.
+        // Count before the swap, so that anyone who observes the rollback also sees it counted.
         if let Reason::Broke(_) = why {
             self.taken_back.fetch_add(1, Ordering::Relaxed);
         }
@@ -183,11 +186,11 @@ impl Extensions {
         Ok(Some(rolled_back))
     }
 
-    /// The configuration that a version before is in force with: that of now (the one before, while that is on trial), or
-    /// else the one that it had.
+    /// Chooses the configuration for a previous version: the current one (or its predecessor, if it is on
+    /// trial), or else the one that the version last had.
     ///
-    /// What bindings bring counts only where somebody asked for it: better that theirs wait than that all have a version
-    /// that breaks.
+    /// Binding configurations are checked only for a manual rollback. Pausing some bindings is better than
+    /// keeping a failing version for all.
     fn takes(
         &self,
         entry: &Entry,
@@ -222,7 +225,7 @@ impl Extensions {
         let Some(had) = had.filter(|_| matches!(error, RegisterError::ConfigRefused { .. })) else {
             return Err(refused(error.to_string()));
         };
-        // What is refused of that one is no news: the configuration of now is.
+        // Report the rejection of the current configuration, which is the more relevant one.
         let default = check(Some(&had)).map_err(|_same_kind| refused(error.to_string()))?;
         Ok(Takes { default, config: Some(Arc::new(had.clone())), restored: Some(had) })
     }

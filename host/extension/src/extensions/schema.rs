@@ -1,10 +1,9 @@
-//! Configurations against the JSON Schema that an artifact declares for them.
+//! Validation of configurations against the JSON Schema that an artifact declares.
 //!
-//! The schema comes from the artifact, so from a stranger: it may name no other document (nothing is
-//! fetched), its patterns are matched in linear time, and its size is bounded, with its references
-//! written out: forty definitions that each refer twice to the next are a schema of 4 KB that would be
-//! checked until the end of the world, and a chain of thousands would be compiled until the end of the
-//! stack.
+//! The schema is untrusted. It cannot reference other documents (nothing is fetched), its patterns are
+//! matched in linear time, and its size is limited with references expanded. Without that limit, a 4 KB
+//! schema of forty definitions that each reference the next twice would take exponential time to check, and a
+//! chain of thousands would overflow the stack during compilation.
 
 use std::collections::HashMap;
 use std::ptr;
@@ -13,37 +12,37 @@ use serde_json::Value;
 
 use super::errors::at;
 
-/// The largest schema that is taken, in bytes of JSON. The samples' have some hundreds.
+/// Maximum size of a schema, in bytes of JSON. The sample extensions' schemas have a few hundred.
 pub const MAX_SCHEMA_BYTES: usize = 256 * 1024;
 
-/// How many values a schema may come to with each reference replaced by what it refers to. The samples'
-/// come to less than a hundred.
+/// Maximum number of values in a schema with its references expanded. The sample extensions' schemas have
+/// fewer than a hundred.
 const MAX_WRITTEN_OUT: u64 = 100_000;
 
-/// How deep a schema may nest, references followed.
+/// Maximum nesting depth of a schema, following references.
 const MAX_DEPTH: usize = 100;
 
-/// The largest configuration that is taken, in bytes of JSON. It is kept in memory once a version and
-/// handed to every instance.
+/// Maximum size of a configuration, in bytes of JSON. It is held in memory once per version and passed to
+/// every instance.
 pub const MAX_CONFIG_BYTES: usize = 256 * 1024;
 
-/// How deep a new configuration may nest. Common JSON readers stop at 127 levels, and records and admin responses
-/// add up to four around a configuration.
+/// Maximum nesting depth of a new configuration. Common JSON parsers stop at 127 levels, and stored records
+/// and admin responses add up to four levels around a configuration.
 pub const MAX_CONFIG_DEPTH: usize = 120;
 
-/// `serde_json` reads an object that begins with this key as a document in a string, or fails.
+/// `serde_json` treats an object that starts with this key as a document embedded in a string, or fails.
 const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
-/// Checks that a new configuration can be stored and read back, whatever its extension says of it. Configurations
-/// that are already stored are not checked again.
+/// Checks that a new configuration can be stored and read back, independently of its extension. Stored
+/// configurations are not checked again.
 ///
 /// # Errors
-/// The limit that it exceeds.
+/// Returns a message that names the exceeded limit.
 pub fn check_config_limits(config: &Value) -> Result<(), String> {
     check_nesting(config, MAX_CONFIG_DEPTH)?;
     match config.to_string().len() {
         0..=MAX_CONFIG_BYTES => Ok(()),
-        size => Err(format!("it has {size} bytes, at most {MAX_CONFIG_BYTES} are taken")),
+        size => Err(format!("the configuration has {size} bytes; the limit is {MAX_CONFIG_BYTES}")),
     }
 }
 
@@ -51,7 +50,7 @@ fn check_nesting(value: &Value, levels: usize) -> Result<(), String> {
     let check = |inner| check_nesting(inner, levels - 1);
     match value {
         Value::Array(_) | Value::Object(_) if levels == 0 => {
-            Err(format!("it is nested deeper than {MAX_CONFIG_DEPTH} levels"))
+            Err(format!("the configuration is nested deeper than {MAX_CONFIG_DEPTH} levels"))
         }
         Value::Object(members) if members.contains_key(RESERVED_KEY) => {
             Err(format!("the key {RESERVED_KEY:?} is reserved"))
@@ -62,19 +61,19 @@ fn check_nesting(value: &Value, levels: usize) -> Result<(), String> {
     }
 }
 
-/// A configuration is not taken.
+/// The rejection of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    /// Where in the configuration, as a JSON pointer; empty for the whole.
+    /// JSON pointer to the invalid value. Empty for the whole configuration.
     pub path: String,
-    /// What is wrong there.
+    /// The reason for the rejection.
     pub reason: String,
-    /// The extension was asked and *broke*, where it should have said no.
+    /// Whether the call into the extension failed instead of returning an error.
     pub broke: bool,
 }
 
 impl Refusal {
-    /// Of a configuration as a whole.
+    /// Creates a rejection of the whole configuration.
     pub(crate) fn whole(reason: String) -> Self {
         Self { path: String::new(), reason, broke: false }
     }
@@ -92,17 +91,18 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
-    /// Compiles what an artifact declared.
+    /// Compiles the schema that an artifact declares.
     ///
     /// # Errors
-    /// When it is no JSON Schema, is too large, or refers to itself or to another document.
+    /// Fails if it is not a valid JSON Schema, is too large, or references itself or another document.
     pub(crate) fn compile(schema: &Value) -> Result<Self, String> {
         let size = schema.to_string().len();
         if size > MAX_SCHEMA_BYTES {
-            return Err(format!("its schema has {size} bytes, at most {MAX_SCHEMA_BYTES} are taken"));
+            return Err(format!("the configuration schema has {size} bytes; the limit is {MAX_SCHEMA_BYTES}"));
         }
         References { root: schema, known: HashMap::new() }.written_out(schema, 0).map_err(|reason| {
-            format!("its configuration schema is not a valid JSON Schema as weir takes them: {reason}")
+            format!("the configuration schema is not a valid JSON Schema in the subset that weir supports: \
+                 {reason}")
         })?;
         jsonschema::options()
             .with_pattern_options(jsonschema::PatternOptions::regex())
@@ -110,18 +110,18 @@ impl Schema {
             .map(|validator| Self { validator })
             .map_err(|error| {
                 format!(
-                    "its configuration schema is not a valid JSON Schema: {}",
+                    "the configuration schema is not a valid JSON Schema: {}",
                     one_line(&error.to_string())
                 )
             })
     }
 
-    /// Checks a configuration.
+    /// Validates a configuration.
     ///
     /// # Errors
-    /// With the first place that is wrong, and why; what is wrong elsewhere is told with it.
+    /// Returns the path of the first invalid value. The reason also lists further errors.
     pub(crate) fn check(&self, config: &Value) -> Result<(), Refusal> {
-        /// What else is wrong will be found when these are right.
+        /// Maximum number of errors reported at once.
         const MOST: usize = 10;
         let errors = self.validator.iter_errors(config).take(MOST);
         let mut wrong = errors.map(|error| (error.instance_path().to_string(), one_line(&error.to_string())));
@@ -133,18 +133,18 @@ impl Schema {
     }
 }
 
-/// Follows the references of a schema, before anything else does.
+/// Measures a schema with its references expanded, before the validator follows them.
 struct References<'s> {
     root: &'s Value,
-    /// What was counted, by place: what is referred to twice is looked at once.
+    /// Sizes by node address, so that a node referenced twice is visited once.
     known: HashMap<*const Value, Extent>,
 }
 
-/// The size of a part of a schema with its references written out.
+/// The size of a subschema with its references expanded.
 #[derive(Clone, Copy)]
 struct Extent {
     values: u64,
-    /// Levels below it.
+    /// Number of levels below the subschema.
     height: usize,
 }
 
@@ -156,11 +156,11 @@ impl Extent {
 }
 
 impl<'s> References<'s> {
-    /// How many values `at` comes to, references written out.
+    /// Measures `node` with its references expanded.
     fn written_out(&mut self, at: &'s Value, depth: usize) -> Result<Extent, String> {
         let known = self.known.get(&ptr::from_ref(at)).copied();
         if depth + known.map_or(0, |known| known.height) > MAX_DEPTH {
-            return Err(format!("it nests deeper than {MAX_DEPTH}, or refers to itself"));
+            return Err(format!("the schema is nested deeper than {MAX_DEPTH} levels or refers to itself"));
         }
         if let Some(known) = known {
             return Ok(known);
@@ -176,16 +176,16 @@ impl<'s> References<'s> {
                 for (key, member) in members {
                     let next = match (key.as_str(), member) {
                         ("$ref", Value::String(to)) => self.target(to)?,
-                        // These two find their target only as a configuration is checked, and this one
-                        // changes what a reference means.
+                        // Dynamic references are resolved only during validation, and a nested `$id` changes
+                        // what a reference means.
                         ("$dynamicRef" | "$recursiveRef", Value::String(_)) => {
-                            return Err(format!("{key} is not taken, $ref is"));
+                            return Err(format!("{key} is not supported; use $ref"));
                         }
                         ("$id", Value::String(_)) if depth > 0 => {
-                            return Err("$id is taken for the whole only".to_owned());
+                            return Err("$id is supported only at the root".to_owned());
                         }
                         ("$schema", Value::String(draft)) if draft.contains("draft-04") => {
-                            return Err("draft 4 is not taken, later ones are".to_owned());
+                            return Err("draft 4 is not supported; use a later draft".to_owned());
                         }
                         _ => member,
                     };
@@ -196,23 +196,23 @@ impl<'s> References<'s> {
         }
         if extent.values > MAX_WRITTEN_OUT {
             return Err(format!(
-                "it is larger than {MAX_WRITTEN_OUT} values with its references written out"
+                "the schema is larger than {MAX_WRITTEN_OUT} values with its references expanded"
             ));
         }
         self.known.insert(ptr::from_ref(at), extent);
         Ok(extent)
     }
 
-    /// What a reference refers to.
+    /// Resolves a reference.
     fn target(&self, to: &str) -> Result<&'s Value, String> {
         let place = to.strip_prefix('#').filter(|pointer| !pointer.contains('%'));
         place.and_then(|pointer| self.root.pointer(pointer)).ok_or_else(|| {
-            format!("{:?} is no place in it, written as #/…/…", to.chars().take(100).collect::<String>())
+            format!("cannot resolve the reference {:?}; expected a JSON pointer into the schema (#/…/…)", to.chars().take(100).collect::<String>())
         })
     }
 }
 
-/// A foreign sentence, cut to a length that fits a line of a table.
+/// Truncates an untrusted message to one line that fits in a table.
 fn one_line(text: &str) -> String {
     const MAX_CHARS: usize = 300;
     let line = text.lines().next().unwrap_or("no reason given");
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_within_the_limits_can_be_read_back() {
+    fn configuration_within_limits_round_trips() {
         for config in [nested(120, "a", json!(1)), json!([f64::MAX, f64::MIN, 5e-324, u64::MAX]), json!("\0")]
         {
             check_config_limits(&config).unwrap();
@@ -243,16 +243,16 @@ mod tests {
             (nested(121, "a", json!(1)), "deeper than 120 levels"),
             (nested(120, "a", json!([])), "deeper than 120 levels"),
             (json!({ "a": [{ "b": 1, RESERVED_KEY: 5 }] }), "is reserved"),
-            (json!("x".repeat(MAX_CONFIG_BYTES)), "it has 262146 bytes"),
+            (json!("x".repeat(MAX_CONFIG_BYTES)), "has 262146 bytes"),
         ] {
             let error = check_config_limits(&config).unwrap_err();
             assert!(error.contains(cause), "{error}");
         }
     }
 
-    /// Each definition refers to one that has been measured already.
+    /// Each definition references one that has already been measured.
     #[test]
-    fn the_depth_of_a_schema_adds_up_along_references() {
+    fn schema_depth_accumulates_across_references() {
         let schema = |definitions: usize| {
             let mut all = json!({ "d00": true });
             for n in 1..=definitions {
@@ -264,7 +264,7 @@ mod tests {
         assert!(Schema::compile(&schema(2)).is_ok());
         for definitions in [3, 60] {
             let error = Schema::compile(&schema(definitions)).err().unwrap();
-            assert!(error.contains("nests deeper than 100"), "{error}");
+            assert!(error.contains("nested deeper than 100"), "{error}");
         }
     }
 }

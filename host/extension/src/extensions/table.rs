@@ -1,7 +1,7 @@
-//! The table: for each key what is registered, and what of it can be called.
+//! The immutable registry table, which maps each key to its registration and loaded version.
 //!
-//! A table never changes. A change makes a new one that shares all entries but one: at ten thousand
-//! entries that copies ten thousand pointers, some 100 µs, once a registration; readers pay nothing.
+//! A change creates a new table that shares all entries but one. With ten thousand entries that copies ten
+//! thousand pointers, about 100 µs per registration, at no cost to readers.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -22,25 +22,25 @@ use super::version::{Configured, Counts, Version};
 use crate::artifact::Limits;
 use crate::message::Field;
 
-/// This weir, as what was taken back remembers it.
+/// The weir version stored in rollback records.
 pub(super) const HOST: &str = env!("CARGO_PKG_VERSION");
 
-/// Where a version came from.
+/// The origin of a version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Origin {
-    /// This file of the drop folder.
+    /// A file in the plugin directory.
     File(PathBuf),
-    /// This file of the drop folder, once: it was put back into force since, and whatever becomes of the file
-    /// does not matter to it.
+    /// Originally this file in the plugin directory. The version now runs from its stored copy, and deleting
+    /// the file does not affect it.
     Kept(PathBuf),
-    /// A request: what it is, and from where.
+    /// A request, described by its type and sender.
     Upload(String),
-    /// Weir itself.
+    /// Built into weir.
     BuiltIn,
 }
 
-/// What is kept of a version: enough to open it again, and to list it if that fails.
+/// The persisted metadata of a version: enough to load it again, and to list it if that fails.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     #[serde(flatten)]
@@ -49,96 +49,97 @@ pub(crate) struct Record {
     pub origin: Origin,
     #[serde(with = "millis")]
     pub since: SystemTime,
-    /// As the artifact declared them.
+    /// The version, kinds and contract that the artifact declared.
     pub version: String,
     pub kinds: Vec<Kind>,
     pub contract: String,
-    /// Of a version that is kept: how it left force.
+    /// Set for a previous version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Left>,
 }
 
-/// How a version left force.
+/// When and why a version was deactivated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Left {
     #[serde(with = "millis")]
     pub at: SystemTime,
     pub reason: String,
-    /// The configuration of the class until then, if there was one.
+    /// The class configuration at that time, if any.
     #[serde(default)]
     pub config: Option<Value>,
 }
 
-/// A version that was taken back: its bytes are not taken again, unless they are forced.
+/// A rolled-back version. Its artifact is accepted again only by force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TakenBack {
     #[serde(flatten)]
     pub checksums: Checksums,
-    /// As the artifact declared it.
+    /// The version that the artifact declared.
     pub version: String,
-    /// The configuration of its class at that time: with another one it may be taken.
+    /// The class configuration at the time. The artifact is accepted again with a different one.
     #[serde(default)]
     pub config: Option<Value>,
-    /// What it could use: with more it may work. Empty if a weir wrote it down that did not say.
+    /// The resource limits at the time. The artifact may work with different ones. Empty in records that
+    /// predate this field.
     #[serde(default)]
     pub limits: String,
-    /// The version of weir: another one may run it better.
+    /// The weir version at the time. The artifact may work on a different one.
     pub host: String,
     pub reason: String,
     #[serde(with = "millis")]
     pub at: SystemTime,
 }
 
-/// A configuration to go back to; `None` if the class had none.
+/// The rollback target of a configuration trial. `config` is `None` if the class had no configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfigBefore {
     pub config: Option<Value>,
 }
 
-/// What is registered under a key.
+/// The persisted registration of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Registration {
     pub key: Key,
     pub in_force: Record,
-    /// Versions before it, the newest first.
+    /// Previous versions, newest first.
     pub kept: Vec<Record>,
-    /// Versions that were taken back, the last one first.
+    /// Rolled-back versions, most recent first.
     #[serde(default)]
     pub taken_back: Vec<TakenBack>,
-    /// While the one in force is on trial: the digest of the kept one that is the last good one.
+    /// While the active version is on trial, the digest of the last good version in `previous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_good: Option<String>,
-    /// While the configuration of its class is on trial: the one before.
+    /// While the class configuration is on trial, the previous configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_before: Option<ConfigBefore>,
-    /// What judges beside the one in force.
+    /// The candidate in shadow mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub candidate: Option<StoredCandidate>,
 }
 
-/// One entry: a registration, and its version opened.
+/// A registration and its loaded version.
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub registration: Registration,
-    /// Or why it could not be opened again after a start.
+    /// The loaded version, or the reason why it failed to load at startup.
     pub opened: Result<Arc<Version>, String>,
-    /// Its version with the configuration of its class, ready; or why that is not taken.
+    /// The version with the class configuration applied, or the rejection of that configuration.
     pub default: Result<Arc<Configured>, Refusal>,
-    /// The configuration of its class, if it has one.
+    /// The class configuration, if any.
     pub config: Option<Arc<Value>>,
     pub last_error: Option<LastError>,
-    /// While it is on trial.
+    /// The running trial, if any.
     pub trial: Option<OnTrial>,
-    /// What judges beside it.
+    /// The candidate in shadow mode.
     pub candidate: Option<Arc<Candidate>>,
 }
 
-/// The last refusal of an artifact or configuration.
+/// The last rejection of an artifact or configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastError {
     pub reason: String,
     pub at: SystemTime,
-    /// The file of the drop folder that was refused, if it was one: what is said of it ends with it.
+    /// The rejected file, if any. The error is cleared when that file is fixed or deleted.
     pub file: Option<PathBuf>,
 }
 
@@ -146,22 +147,23 @@ pub(crate) struct LastError {
 #[derive(Debug)]
 pub(crate) enum State<'a> {
     InForce,
-    /// It needs a configuration, and none is set: who calls it brings one, or waits.
+    /// The extension requires a configuration and the class has none. A binding must supply one or wait.
     Unconfigured(&'a Refusal),
-    /// The same of a part of weir: it is as it should be, and each binding brings its own.
+    /// Like `Unconfigured`, for a built-in. This is normal, because each binding supplies its own
+    /// configuration.
     PerBinding(&'a Refusal),
-    /// It does not take the configuration that is set.
+    /// The extension rejects the class configuration.
     Misconfigured(&'a Refusal),
-    /// It could not be opened again after a start.
+    /// The extension failed to load at startup.
     NotLoaded(&'a str),
 }
 
 /// The entries by key.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
-    /// Changed by [`put`](Self::put) and [`remove`](Self::remove) alone.
+    /// Modified only by [`put`](Self::put) and [`remove`](Self::remove).
     pub entries: HashMap<Key, Arc<Entry>>,
-    /// Of each group, by `topic@group`: the class that it registered last.
+    /// The class that each group registered last, keyed by `topic@group`.
     pub groups: HashMap<String, ClassName>,
 }
 
@@ -169,7 +171,7 @@ impl Table {
     pub(super) fn put(&mut self, entry: Entry) {
         let Registration { key, in_force, .. } = &entry.registration;
         if let Some(group) = key.scope.group() {
-            // A crash may have left the one before beside it.
+            // After a crash, the group's previous registration may still exist too.
             let last = self.groups.get(group).and_then(|class| self.of_group(group, class));
             if last.is_none_or(|last| last.registration.in_force.since <= in_force.since) {
                 self.groups.insert(group.to_owned(), key.class.clone());
@@ -191,14 +193,15 @@ impl Table {
         self.entries.get(&Key { scope: Scope::Group(group.to_owned()), class: class.clone() })
     }
 
-    /// Whether any registration names this artifact. Looks at all of them: a few 100 µs for ten thousand.
+    /// Returns whether any registration references this artifact. Scans all entries, which takes a few
+    /// hundred microseconds for ten thousand.
     pub(super) fn names(&self, sha256: &str) -> bool {
         self.entries.values().any(|entry| entry.registration.records().any(|r| r.checksums.sha256 == sha256))
     }
 }
 
 impl Registration {
-    /// One without a version before it.
+    /// Creates a registration without previous versions.
     pub(super) fn first(key: Key, in_force: Record) -> Self {
         Self {
             key,
@@ -211,18 +214,20 @@ impl Registration {
         }
     }
 
-    /// The one in force, those kept, the candidate: all whose artifacts are kept.
+    /// Returns all records with a stored artifact: the active version, the previous versions and the
+    /// candidate.
     pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
         let candidate = self.candidate.iter().map(|candidate| &candidate.record);
         std::iter::once(&self.in_force).chain(&self.kept).chain(candidate)
     }
 
-    /// The digests of all its artifacts.
+    /// Returns the digests of all stored artifacts.
     pub(super) fn artifacts(&self) -> Vec<String> {
         self.records().map(|record| record.checksums.sha256.clone()).collect()
     }
 
-    /// Whether these bytes were taken back with this configuration, by this weir.
+    /// Returns the rollback record if this artifact was rolled back with the same configuration, limits and
+    /// weir version.
     pub(super) fn was_taken_back(
         &self,
         sha256: &str,
@@ -237,8 +242,9 @@ impl Registration {
         })
     }
 
-    /// What is kept when another artifact comes into force: the newest `n`, each once, the last good one among
-    /// them. `left` says how the one in force leaves it.
+    /// Returns the previous versions to retain when the artifact `sha256` is activated: the newest `n`
+    /// distinct ones, always including the last good version. `deactivation` is recorded for the currently
+    /// active version.
     pub(super) fn followed_by(
         &self,
         sha256: &str,
@@ -261,7 +267,7 @@ impl Registration {
 }
 
 impl Entry {
-    /// What instances are made from; see [`Extensions::configured`](super::Extensions::configured).
+    /// Returns the configured extension; see [`Registry::configured`](super::Registry::configured).
     pub(super) fn configured(
         &self,
         kind: Kind,
@@ -274,20 +280,20 @@ impl Entry {
             return Err(Unavailable::WrongKind { class: class.clone(), wanted: kind });
         }
         if let (None, State::Unconfigured(refusal) | State::PerBinding(refusal)) = (config, self.state()) {
-            return Err(refused(format!("it waits for a configuration: {refusal}")));
+            return Err(refused(format!("it requires a configuration: {refusal}")));
         }
         let configured = match config {
             Some(config) => version.configured(config),
-            // That it broke may have had to do with that moment; a no stays a no.
+            // A failed call may be transient, so retry it. A rejection is final.
             None if matches!(&self.default, Err(refusal) if refusal.broke) => {
                 version.configured(self.config.as_deref().unwrap_or(&super::no_config()))
             }
             None => self.default.clone(),
         };
-        configured.map_err(|refusal| refused(format!("it does not take its configuration: {refusal}")))
+        configured.map_err(|refusal| refused(format!("it rejects its configuration: {refusal}")))
     }
 
-    /// Why [`configured`](Self::configured) would refuse, as far as that is known without a call into the
+    /// Checks whether [`configured`](Self::configured) would fail, as far as is known without calling the
     /// extension.
     pub(super) fn standing(&self, kind: Kind, config: Option<&Value>) -> Result<(), Unavailable> {
         let class = &self.registration.key.class;
@@ -297,31 +303,31 @@ impl Entry {
             return Err(Unavailable::WrongKind { class: class.clone(), wanted: kind });
         }
         if let (None, State::Unconfigured(refusal) | State::PerBinding(refusal)) = (config, self.state()) {
-            return Err(refused(format!("it waits for a configuration: {refusal}")));
+            return Err(refused(format!("it requires a configuration: {refusal}")));
         }
         let known = match config {
             Some(config) => version.known(config),
             None => self.default.as_ref().map(drop).map_err(Clone::clone),
         };
-        known.map_err(|refusal| refused(format!("it does not take its configuration: {refusal}")))
+        known.map_err(|refusal| refused(format!("it rejects its configuration: {refusal}")))
     }
 
-    /// The configuration of its class, or the one before, while that is on trial.
+    /// Returns the class configuration, or the previous one while it is on trial.
     pub(super) fn good_config(&self) -> &Option<Arc<Value>> {
         self.trial.as_ref().and_then(OnTrial::config_before).unwrap_or(&self.config)
     }
 
-    /// The trial that a caller with this configuration takes part in.
+    /// Returns the trial in which a caller with this configuration takes part.
     pub(super) fn trial(&self, kind: Kind, config: Option<&Value>) -> Option<Trial> {
         self.trial.as_ref()?.of(kind, config)
     }
 
-    /// Whether it takes the configuration of its class, or has none to take.
+    /// Returns whether the extension accepts the class configuration, or there is none.
     pub(super) fn is_configured(&self) -> bool {
         self.default.is_ok() || self.config.is_none()
     }
 
-    /// Whether both have the same version with the same configuration.
+    /// Returns whether both entries have the same version and configuration.
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let same_version = match (&self.opened, &other.opened) {
             (Ok(one), Ok(other)) => Arc::ptr_eq(one, other),
@@ -330,7 +336,7 @@ impl Entry {
         same_version && self.registration == other.registration && self.config == other.config
     }
 
-    /// The file that the version in force came from.
+    /// Returns the source file of the active version.
     pub(super) fn origin_file(&self) -> Option<&Path> {
         match &self.registration.in_force.origin {
             Origin::File(path) => Some(path),
@@ -338,7 +344,7 @@ impl Entry {
         }
     }
 
-    /// What it stands for, if it is a reference.
+    /// Returns the target if this is a reference.
     pub(super) fn refers_to(&self) -> Option<&Reference> {
         self.opened.as_ref().ok()?.refers_to()
     }
@@ -347,12 +353,13 @@ impl Entry {
         self.registration.in_force.form == Form::BuiltIn
     }
 
-    /// Whether it can be called, and if not, why.
+    /// Returns whether the entry can be called, and if not, the reason.
     pub(super) fn state(&self) -> State<'_> {
         match (&self.opened, &self.default) {
             (Err(reason), _) => State::NotLoaded(reason),
             (Ok(_), Ok(_)) => State::InForce,
-            // That it broke may have had to do with that moment; it is asked again.
+            // A failed call may be transient and is retried, so it does not imply that a configuration is
+            // required.
             (Ok(_), Err(refusal)) if self.config.is_none() && !refusal.broke => match self.is_built_in() {
                 true => State::PerBinding(refusal),
                 false => State::Unconfigured(refusal),
@@ -361,7 +368,7 @@ impl Entry {
         }
     }
 
-    /// `counts` are those of its class and version.
+    /// Returns the entry's status. `counts` are the statistics for its class and version.
     pub(super) fn info(&self, counts: Counts) -> ExtensionInfo {
         let Registration { key, in_force, kept, taken_back, .. } = &self.registration;
         let built_in = self.is_built_in();
@@ -414,11 +421,11 @@ impl Record {
             source: self.origin.to_string(),
             since: self.since,
             until: self.left.as_ref().map(|left| left.at),
-            // Written down by a weir that did not say.
+            // Older records have no deactivation reason.
             reason: self
                 .left
                 .as_ref()
-                .map_or_else(|| "it was replaced".to_owned(), |left| left.reason.clone()),
+                .map_or_else(|| "replaced".to_owned(), |left| left.reason.clone()),
         }
     }
 }
@@ -438,7 +445,7 @@ impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::File(path) => path.display().fmt(f),
-            Self::Kept(path) => write!(f, "kept; once {}", path.display()),
+            Self::Kept(path) => write!(f, "stored copy of {}", path.display()),
             Self::Upload(from) => f.write_str(from),
             Self::BuiltIn => f.write_str("built in"),
         }
@@ -451,20 +458,20 @@ impl std::fmt::Display for State<'_> {
             Self::InForce => f.write_str("in-force"),
             Self::Unconfigured(refusal) => write!(f, "waits for a configuration: {refusal}"),
             Self::PerBinding(_) => f.write_str("in-force, configured by each binding"),
-            Self::Misconfigured(refusal) => write!(f, "does not take its configuration: {refusal}"),
+            Self::Misconfigured(refusal) => write!(f, "rejects its configuration: {refusal}"),
             Self::NotLoaded(reason) => write!(f, "not loaded: {reason}"),
         }
     }
 }
 
-/// A moment as milliseconds since 1970.
+/// Serializes a `SystemTime` as milliseconds since the Unix epoch.
 pub(crate) mod millis {
     use std::time::{Duration, SystemTime};
 
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<S: Serializer>(time: &SystemTime, s: S) -> Result<S::Ok, S::Error> {
-        // A clock before 1970 is a clock that was never set: zero says so.
+        // A time before the epoch means that the clock was never set, and is written as zero.
         let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         s.serialize_u64(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
@@ -473,10 +480,10 @@ pub(crate) mod millis {
         let millis = u64::deserialize(d)?;
         SystemTime::UNIX_EPOCH
             .checked_add(Duration::from_millis(millis))
-            .ok_or_else(|| serde::de::Error::custom("a moment out of range"))
+            .ok_or_else(|| serde::de::Error::custom("timestamp out of range"))
     }
 
-    /// The same of a moment that there may not have been.
+    /// The same format for an optional time.
     pub(crate) mod option {
         use std::time::SystemTime;
 

@@ -1,4 +1,5 @@
-//! The door, by its rules: what is taken, what is refused with which sentence, and what stays in force.
+//! Registration tests: which artifacts are accepted, the error for each rejection, and which version remains
+//! active.
 
 use std::sync::{Arc, Barrier};
 
@@ -17,14 +18,14 @@ mod restart;
 mod rollback;
 mod trial;
 
-/// A bench with `demo.F` version 1 in force.
+/// Returns a registry with version 1 of `demo.F` active.
 fn with_one() -> Bench {
     let bench = Bench::new();
     assert!(!bench.upload("demo.F", &component("demo.F", "1")).unwrap().replaced);
     bench
 }
 
-/// An upload that is refused with this sentence, and leaves what was in force.
+/// Asserts that an upload is rejected with the expected message and leaves the active version unchanged.
 #[track_caller]
 fn refused(bench: &Bench, bytes: &[u8], because: &str) -> RegisterError {
     let artifacts = bench.artifacts();
@@ -34,13 +35,13 @@ fn refused(bench: &Bench, bytes: &[u8], because: &str) -> RegisterError {
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
     assert_eq!((bench.artifacts(), bench.extensions.generation()), (artifacts, generation));
     let info = bench.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.last_error, Some(error.to_string()), "a refusal is listed");
-    assert!(info.last_error_at.is_some_and(|at| at >= info.since), "with its time");
+    assert_eq!(info.last_error, Some(error.to_string()), "the rejection is listed");
+    assert!(info.last_error_at.is_some_and(|at| at >= info.since), "the rejection has a timestamp");
     error
 }
 
 #[test]
-fn a_new_version_replaces_the_old_and_clears_its_last_error() {
+fn new_version_replaces_old_and_clears_last_error() {
     let bench = with_one();
     refused(&bench, b"<html>", "not an extension");
     let registered = bench.upload("demo.F", &component("demo.F", "2")).unwrap();
@@ -53,18 +54,18 @@ fn a_new_version_replaces_the_old_and_clears_its_last_error() {
 }
 
 #[test]
-fn the_same_bytes_do_nothing() {
+fn registering_the_same_artifact_is_a_no_op() {
     let bench = with_one();
     let before = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
     let generation = bench.extensions.generation();
     assert!(bench.upload("demo.F", &component("demo.F", "1")).unwrap().unchanged);
     let after = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
     assert_eq!((before.id(), generation), (after.id(), bench.extensions.generation()));
-    assert_eq!(bench.lines.opened.lock().0, 1, "opened once");
+    assert_eq!(bench.lines.opened.lock().0, 1, "the artifact is loaded once");
 }
 
 #[test]
-fn counts_go_on_when_another_build_keeps_the_version_and_when_a_version_comes_back() {
+fn counters_survive_rebuilds_and_rollbacks() {
     let bench = with_one();
     let accept = |accepted| {
         let configured = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
@@ -76,7 +77,7 @@ fn counts_go_on_when_another_build_keeps_the_version_and_when_a_version_comes_ba
     assert!(bench.upload("demo.F", &another_build).unwrap().replaced);
     assert_eq!(accept(4), 7);
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
-    assert_eq!(accept(1), 1, "another version has counts of its own");
+    assert_eq!(accept(1), 1, "each version has its own counters");
     bench.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
     assert_eq!(accept(1), 8);
     bench.extensions.remove(&class("demo.F"), false).unwrap();
@@ -85,39 +86,39 @@ fn counts_go_on_when_another_build_keeps_the_version_and_when_a_version_comes_ba
         totals.map(|of| (of.class, of.version, of.counts.accepted)).collect()
     };
     let both = [(class("demo.F"), "2".to_owned(), 1), (class("demo.F"), "1".to_owned(), 8)];
-    assert_eq!(totals(), both, "also when nothing is in force");
+    assert_eq!(totals(), both, "totals remain after the class is removed");
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     assert_eq!(accept(1), 9);
 }
 
 #[test]
-fn what_is_no_artifact_is_refused() {
+fn non_artifacts_are_rejected() {
     let bench = with_one();
-    let error = refused(&bench, b"", "its first bytes are []");
+    let error = refused(&bench, b"", "the first bytes are []");
     assert!(matches!(error, RegisterError::NotAnArtifact(_)));
-    refused(&bench, b"<html>", "its first bytes are [3c, 68, 74, 6d]");
+    refused(&bench, b"<html>", "the first bytes are [3c, 68, 74, 6d]");
     let whole = component("demo.F", "2");
-    refused(&bench, &whole[..whole.len() - 1], "it is cut");
+    refused(&bench, &whole[..whole.len() - 1], "is truncated");
 }
 
 #[test]
-fn what_cannot_be_opened_is_refused_with_the_loaders_sentence() {
-    let reason = "it needs the import wasi:sockets/tcp, which is not offered";
+fn load_failure_reports_the_loader_error() {
+    let reason = "the import wasi:sockets/tcp is not provided";
     let bytes = artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "open": reason }));
     let error = refused(&with_one(), &bytes, reason);
     assert!(matches!(error, RegisterError::Refused(_)));
 }
 
 #[test]
-fn native_code_never_enters_over_a_socket() {
+fn native_libraries_cannot_be_uploaded() {
     let bench = with_one();
-    let error = refused(&bench, &native("demo.F", "2"), "plug-in folder only");
+    let error = refused(&bench, &native("demo.F", "2"), "only from the plugin directory");
     assert!(matches!(error, RegisterError::NativeOverSocket));
-    assert_eq!(bench.lines.opened.lock().0, 1, "it was not opened");
+    assert_eq!(bench.lines.opened.lock().0, 1, "the library was not loaded");
 }
 
 #[test]
-fn an_upload_above_the_limit_is_refused_before_it_is_opened() {
+fn oversized_artifact_is_rejected_before_loading() {
     let bench = Bench::with(|options| options.max_artifact_size = 100);
     let error = bench.upload("demo.F", &[0; 101]).unwrap_err();
     assert!(matches!(error, RegisterError::TooLarge { size: 101, limit: 100 }), "{error}");
@@ -127,7 +128,7 @@ fn an_upload_above_the_limit_is_refused_before_it_is_opened() {
 }
 
 #[test]
-fn other_bytes_with_the_same_crc32_are_a_conflict() {
+fn crc32_collision_is_rejected() {
     let bench = with_one();
     let forged = with_crc_of(&component("demo.F", "2"), &component("demo.F", "1"));
     let error = refused(&bench, &forged, "another artifact with the same crc32");
@@ -135,7 +136,7 @@ fn other_bytes_with_the_same_crc32_are_a_conflict() {
 }
 
 #[test]
-fn declared_checksums_are_compared() {
+fn declared_checksums_are_verified() {
     let bench = with_one();
     let bytes = component("demo.F", "2");
     let register = |declared_crc, declared_sha: Option<&str>| {
@@ -166,26 +167,26 @@ fn declared_checksums_are_compared() {
 }
 
 #[test]
-fn an_artifact_of_another_class_is_refused() {
+fn class_mismatch_is_rejected() {
     let error = refused(
         &with_one(),
         &component("demo.G", "2"),
-        "the artifact declares class demo.G, and was sent as demo.F",
+        "the artifact declares class demo.G, but was uploaded as demo.F",
     );
     assert!(matches!(error, RegisterError::OtherClass { .. }));
 }
 
 #[test]
-fn an_artifact_of_the_wrong_kind_is_refused_where_the_class_is_in_use() {
+fn wrong_kind_is_rejected_while_class_is_in_use() {
     let bench = with_one();
     let lister = artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "kinds": ["lister"] }));
     bench.extensions.set_usage(|used| (used.as_str() == "demo.F").then(|| Kind::Filter.into()));
-    let error = refused(&bench, &lister, "in use as a filter, the artifact is a lister");
+    let error = refused(&bench, &lister, "in use as a filter, but the artifact is a lister");
     assert!(matches!(error, RegisterError::WrongKind { .. }));
 }
 
 #[test]
-fn a_look_up_tells_missing_from_wrong_kind() {
+fn lookup_distinguishes_missing_class_from_wrong_kind() {
     let bench = with_one();
     let look_up = |name, kind| bench.extensions.configured(&class(name), kind, None).err().unwrap();
     assert_eq!(look_up("demo.X", Kind::Filter), Unavailable::Missing { class: class("demo.X") });
@@ -194,28 +195,28 @@ fn a_look_up_tells_missing_from_wrong_kind() {
 }
 
 #[test]
-fn a_schema_that_is_none_is_refused() {
+fn invalid_schema_is_rejected() {
     let with_schema =
         |schema| artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "schema": schema }));
     let bench = with_one();
     refused(&bench, &with_schema(json!({ "type": "no-such-type" })), "not a valid JSON Schema");
-    // Nothing is fetched for it, from nowhere.
+    // External references are never fetched.
     refused(&bench, &with_schema(json!({ "$ref": "http://127.0.0.1:1/schema" })), "not a valid JSON Schema");
     refused(&bench, &with_schema(json!({ "$ref": "file:///etc/passwd" })), "not a valid JSON Schema");
     let large = "x".repeat(super::MAX_SCHEMA_BYTES);
-    refused(&bench, &with_schema(json!({ "title": large })), "at most 262144 are taken");
+    refused(&bench, &with_schema(json!({ "title": large })), "the limit is 262144");
     let no_kind = artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "kinds": [] }));
     refused(&bench, &no_kind, "declares no kind");
 }
 
 #[test]
-fn an_artifact_that_breaks_when_it_is_configured_is_refused() {
+fn artifact_that_fails_in_configure_is_rejected() {
     let trap = artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "configure": "trap" }));
-    refused(&with_one(), &trap, "it broke when it was given its configuration: trap: unreachable");
+    refused(&with_one(), &trap, "failed while applying its configuration: trap: unreachable");
 }
 
 #[test]
-fn a_swap_leaves_the_batch_in_flight_on_its_version() {
+fn batch_in_flight_finishes_on_the_old_version() {
     let bench = with_one();
     let old = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
     let mut instance = old.filter().unwrap();
@@ -228,9 +229,9 @@ fn a_swap_leaves_the_batch_in_flight_on_its_version() {
     assert!(new.id() > old.id());
 }
 
-/// Whoever wins, the table, what runs, the disk and the next start agree.
+/// Whichever registration wins, the table, the running code, the disk and the next startup agree.
 #[test]
-fn of_64_registrations_at_once_one_stays_whole() {
+fn concurrent_registrations_leave_one_consistent_winner() {
     let mut bench = Bench::with(|options| options.concurrent_loads = 4);
     let start = Barrier::new(64);
     std::thread::scope(|scope| {
@@ -248,14 +249,14 @@ fn of_64_registrations_at_once_one_stays_whole() {
     assert_eq!(info.sha256, super::Checksums::of(&component("demo.F", &winner)).sha256);
     assert_eq!(info.versions_kept, 2);
     let (all, _, most) = *bench.lines.opened.lock();
-    assert!(all == 64 && most <= 4, "{all} opened, {most} at once");
-    assert_eq!(bench.artifacts().len(), 3, "one in force, two kept, no other file");
+    assert!(all == 64 && most <= 4, "{all} loads, {most} concurrent");
+    assert_eq!(bench.artifacts().len(), 3, "expected one active and two previous artifacts");
     bench.restart();
     assert_eq!(bench.in_force("demo.F"), Some(winner));
 }
 
 #[test]
-fn of_64_equal_registrations_at_once_one_swaps() {
+fn concurrent_identical_registrations_swap_once() {
     let bench = Bench::new();
     let start = Barrier::new(64);
     let swapped: usize = std::thread::scope(|scope| {
@@ -273,7 +274,7 @@ fn of_64_equal_registrations_at_once_one_swaps() {
 }
 
 #[test]
-fn removal_is_refused_while_in_use() {
+fn removal_is_rejected_while_in_use() {
     let bench = with_one();
     bench.extensions.set_usage(|_| Some(Kind::Filter.into()));
     let error = bench.extensions.remove(&class("demo.F"), false).unwrap_err();
@@ -286,7 +287,7 @@ fn removal_is_refused_while_in_use() {
 }
 
 #[test]
-fn built_ins_are_neither_replaced_nor_removed() {
+fn built_ins_cannot_be_replaced_or_removed() {
     let bench = Bench::new();
     bench.extensions.put_builtin(crate::Builtin::filter(class("weir.All"), Vec::new(), |_| unreachable!()));
     for result in [
@@ -301,7 +302,7 @@ fn built_ins_are_neither_replaced_nor_removed() {
 }
 
 #[test]
-fn counters_belong_to_a_version_and_tell_no_from_broke() {
+fn counters_are_per_version_and_separate_rejects_from_failures() {
     let bench = with_one();
     let one = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
     let mut tally = Tally { calls: 2, accepted: 5, rejected: 3, broke: 1, ..Default::default() };
@@ -316,7 +317,7 @@ fn counters_belong_to_a_version_and_tell_no_from_broke() {
 }
 
 #[test]
-fn an_artifact_is_inspected_without_being_registered() {
+fn inspect_does_not_register() {
     let bench = Bench::new();
     let path = bench.write("f.wasm", &configurable("demo.F", "7"));
     let found = bench.extensions.inspect(&path).unwrap();
@@ -327,8 +328,8 @@ fn an_artifact_is_inspected_without_being_registered() {
 }
 
 #[test]
-fn a_table_of_built_ins_has_no_door() {
+fn built_in_only_registry_rejects_registrations() {
     let extensions = crate::Extensions::with_builtins(Vec::new());
     let error = extensions.register(upload("demo.F", &component("demo.F", "1"))).unwrap_err();
-    assert_eq!(error.to_string(), "this table holds built-in extensions only");
+    assert_eq!(error.to_string(), "this registry holds only built-in extensions");
 }

@@ -1,25 +1,25 @@
-//! How long calls take: counted in buckets, so that a percentile can be estimated and many can be added up.
+//! Call latency histogram. Its fixed buckets allow percentiles to be estimated and histograms to be summed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The upper bounds of the buckets, in microseconds; what took longer than the last one is counted beyond. A
-/// deadline is 50 ms by default, and a call's is 500 ms more at most.
+/// Upper bucket bounds in microseconds. Longer calls go into an overflow bucket. The default deadline is 50
+/// ms, and a batch gets at most 500 ms more.
 const BOUNDS: [u64; 19] = [
     5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000,
     1_000_000, 2_000_000, 5_000_000,
 ];
 
-/// A histogram that many add to: relaxed atomics, one of which is added to once a batch.
+/// A concurrent histogram of relaxed atomics, updated once per batch.
 #[derive(Default)]
 pub(super) struct Histogram {
     buckets: [AtomicU64; BOUNDS.len() + 1],
 }
 
-/// What a histogram held at one moment.
+/// A snapshot of a latency histogram.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    /// How many took so long, by bucket and not added up.
+    /// Non-cumulative count for each bucket.
     buckets: [u64; BOUNDS.len() + 1],
 }
 
@@ -33,7 +33,7 @@ impl Histogram {
     }
 }
 
-/// The first bucket whose bound is not exceeded.
+/// Returns the index of the first bucket whose bound `time` does not exceed.
 fn bucket(time: Duration) -> usize {
     let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     BOUNDS.partition_point(|bound| bound * 1000 < nanos)
@@ -44,20 +44,19 @@ impl Times {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(bucket, more)| *bucket += more);
     }
 
-    /// How many times were taken.
+    /// Returns the number of samples.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// Each bucket's upper bound in seconds, infinity last, and how many took no longer than that or the bound
-    /// before.
+    /// Returns each bucket's upper bound in seconds and its non-cumulative count. The last bound is infinity.
     pub fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
         let bounds = BOUNDS.iter().map(|micros| Duration::from_micros(*micros).as_secs_f64());
         bounds.chain([f64::INFINITY]).zip(self.buckets)
     }
 
-    /// An estimate of the time, in microseconds, that this share of the calls did not exceed: as if those of a
-    /// bucket were spread evenly over it. Zero if there were none; of those beyond the last bound, that bound.
+    /// Estimates a percentile in microseconds by linear interpolation within its bucket. Returns zero if
+    /// there are no samples, and the last finite bound for the overflow bucket.
     pub fn percentile(&self, percent: u64) -> u64 {
         let rank = (self.count() * percent).div_ceil(100);
         let (mut below, mut from) = (0, 0);
@@ -82,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_counted_under_the_first_bound_that_it_does_not_exceed() {
+    fn bucket_bounds_are_inclusive() {
         let counted = |micros| times([micros]).buckets().find(|(_, n)| *n == 1).map(|(bound, _)| bound);
         assert_eq!(counted(0), Some(5e-6));
         assert_eq!(counted(5), Some(5e-6));
@@ -99,11 +98,11 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_lie_in_their_bucket() {
+    fn percentiles_are_interpolated_within_a_bucket() {
         check(&Times::default(), 0, 0);
         check(&times([7]), 10, 10);
         check(&times(vec![15; 100]), 15, 19);
-        // Evenly from 1 µs to 10 ms, they are what they are.
+        // The estimates are exact for a uniform distribution from 1 µs to 10 ms.
         check(&times(1..=10_000), 5000, 9900);
         check(&times([60_000_000]), 5_000_000, 5_000_000);
         check(&times([vec![3; 98], vec![150_000; 2]].concat()), 2, 150_000);

@@ -1,9 +1,8 @@
-//! What versions have done since weir started, by class and by what they say of their own version.
+//! Call statistics since startup, by class and declared version.
 //!
-//! A counter that somebody watches must not fall. But artifacts come and go under one version: a build that
-//! keeps the version is swapped in, or a version comes back. So what is counted is summed here over all
-//! artifacts that had the class and the version, those that are gone included. Whoever counts knows nothing
-//! of it: the sums are made when somebody asks.
+//! Exported counters must never decrease, but several artifacts can share a version: a rebuild may keep it,
+//! and a version can be activated again. This module therefore sums over all artifacts with the same class
+//! and version, including unloaded ones. The sums are computed on read, so recording has no extra cost.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,46 +13,46 @@ use parking_lot::Mutex;
 use super::key::ClassName;
 use super::version::{Counters, Counts, Version};
 
-/// So many versions of a class are remembered, those that came last, beside those that still judge. One that
-/// comes back after more than these begins at zero.
+/// Number of most recent versions retained per class, in addition to those still in use. An evicted version
+/// restarts at zero.
 const MAX_VERSIONS: usize = 32;
 
-/// So many classes are remembered; one that comes back after more than these begins at zero.
+/// Number of classes retained. An evicted class restarts at zero.
 const MAX_CLASSES: usize = 10_000;
 
 /// The class and version under which all uploads of RocketMQ groups are summed. Clients choose the real names, so
 /// their number has no useful bound.
 const GROUP_UPLOADS: (&str, &str) = ("weir.GroupUploads", "all");
 
-/// What all artifacts with one class and one version have done.
+/// Statistics summed over all artifacts with one class and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionTotals {
     /// The class.
     pub class: ClassName,
-    /// What they say of their own version.
+    /// The version that the artifacts declare.
     pub version: String,
-    /// The sums since weir started.
+    /// The sums since startup.
     pub counts: Counts,
 }
 
-/// The sums of all versions that were in force, or kept warm, since the start.
+/// Statistics of all versions that were active or loaded as a fallback since startup.
 #[derive(Default)]
 pub(super) struct Totals {
-    /// Held for moments, by whoever registers or reads.
+    /// Held briefly during registration and reads.
     classes: Mutex<HashMap<ClassName, Vec<Total>>>,
 }
 
-/// The sum of one version.
+/// The statistics of one version.
 struct Total {
     version: String,
-    /// Of those that count no more.
+    /// Final counts of artifacts that were dropped.
     gone: Counts,
-    /// Of those that may still count.
+    /// Counters that may still change.
     live: Vec<Arc<Counters>>,
 }
 
 impl Totals {
-    /// Sums up what this artifact counts from now on. To be called before anybody can call it.
+    /// Includes an artifact's counters in the totals. Call this before the artifact can be called.
     pub(super) fn enroll(&self, version: &Version) {
         let description = version.description();
         self.enroll_as(&description.class, &description.version, version.counters());
@@ -62,11 +61,11 @@ impl Totals {
     /// As [`enroll`](Self::enroll), for an artifact that a RocketMQ group uploaded.
     pub(super) fn enroll_upload(&self, version: &Version) {
         let (class, label) = GROUP_UPLOADS;
-        self.enroll_as(&ClassName::new(class).expect("it is a valid class name"), label, version.counters());
+        self.enroll_as(&ClassName::new(class).expect("the class name is valid"), label, version.counters());
     }
 
     fn enroll_as(&self, class: &ClassName, version: &str, counters: &Arc<Counters>) {
-        // An artifact that is installed and also uploaded is opened once, and must be counted once.
+        // An artifact that is both installed and uploaded by a group is loaded once and must be counted once.
         if counters.is_enrolled.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -90,18 +89,18 @@ impl Totals {
         {
             totals.remove(oldest);
         }
-        // The one that came last stands last.
+        // Keep the list in order of registration.
         totals.push(total);
     }
 
-    /// The sums of one version.
+    /// Returns the statistics of one version.
     pub(super) fn of(&self, class: &ClassName, version: &str) -> Counts {
         let mut classes = self.classes.lock();
         let totals = classes.get_mut(class).into_iter().flatten();
         totals.filter(|total| total.version == version).map(Total::read).next().unwrap_or_default()
     }
 
-    /// The sums of all, by class, then in the order in which the versions came.
+    /// Returns the statistics of all versions, sorted by class and then by registration order.
     pub(super) fn all(&self) -> Vec<VersionTotals> {
         let mut classes = self.classes.lock();
         let mut all = Vec::new();
@@ -119,12 +118,11 @@ impl Totals {
 }
 
 impl Total {
-    /// Adds up those that count no more: nobody else holds their counters, so nobody ever will.
+    /// Moves counters with no other owner into `retired`, since they can no longer change.
     fn settle(&mut self) {
         let gone = &mut self.gone;
         self.live.retain_mut(|counters| {
-            // Orders what the last of the others counted before what is read here, as a look at the count of
-            // holders would not.
+            // Unlike `Arc::strong_count`, `get_mut` synchronizes with the last owner's updates.
             let counts = Arc::get_mut(counters).is_none();
             if !counts {
                 gone.add(&counters.read());
@@ -161,7 +159,7 @@ mod tests {
 
     fn version(version: &str) -> Version {
         let builtin = Builtin::filter(class(), Vec::new(), |_| {
-            Err(Broke { kind: BrokeKind::Error, reason: "nobody judges here".to_owned() })
+            Err(Broke { kind: BrokeKind::Error, reason: "this filter is never instantiated".to_owned() })
         });
         Version::new(Arc::new(builtin.with_version(version)), "", None).unwrap()
     }
@@ -172,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn artifacts_of_one_version_count_together_and_what_is_gone_stays() {
+    fn artifacts_of_one_version_are_summed_and_counts_outlive_them() {
         let totals = Totals::default();
         let (first, second) = (version("1"), version("1"));
         totals.enroll(&first);
@@ -184,7 +182,7 @@ mod tests {
         let late = first.configured(&json!({})).unwrap();
         drop(first);
         late.count(&Tally { calls: 1, accepted: 1, ..Tally::default() });
-        assert_eq!(totals.of(&class(), "1").accepted, 8, "a batch in flight counts on");
+        assert_eq!(totals.of(&class(), "1").accepted, 8, "a batch in flight is still counted");
         drop((late, second));
         let sum = totals.of(&class(), "1");
         assert_eq!((sum.accepted, sum.messages, sum.calls, sum.times.count()), (8, 8, 3, 3));
@@ -193,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_versions_that_came_last_are_remembered_and_those_that_judge() {
+    fn retains_recent_and_live_versions() {
         let totals = Totals::default();
         let live = version("live");
         totals.enroll(&live);

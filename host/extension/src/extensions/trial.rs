@@ -1,14 +1,15 @@
-//! The trial of a new version: until it has judged some messages without breaking on too many of them, the
-//! last good version stays warm, judges what breaks the new one, and takes over again by itself if need be.
+//! Trials of new versions and configurations, with automatic rollback.
 //!
-//! Whoever judges counts here, once a batch; what a verdict *is* does not matter, only whether there is one. A
-//! message that breaks both versions says nothing about the new one. Of a lister, a listing is what a message is of a
-//! filter.
+//! Until a new version has evaluated enough messages without too many failures, the last good version stays
+//! loaded. It evaluates the messages on which the new version fails, and is reactivated if the trial fails.
 //!
-//! What is good is a version with the configuration that it was good with. Another configuration of the same version is
-//! tried in the same way, by those who call it with the configuration of its class. A version whose class gets another
-//! configuration meanwhile is tried with that; if it fails, the version before is tried with it in turn. A trial that was
-//! under way when weir stopped begins anew.
+//! Callers report once per batch. Only the presence of a verdict matters, not its value. A message on which
+//! both versions fail is not counted. For a lister, a listing counts as one message.
+//!
+//! "Good" refers to a version together with its configuration. A new class configuration for the same version
+//! gets the same kind of trial, among the callers that use the class configuration. If the configuration
+//! changes during a version's trial, the trial continues with it; if that trial fails, the configuration goes
+//! on trial with the previous version. A trial that was running at shutdown restarts from zero.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -27,32 +28,33 @@ use super::{Extensions, no_config};
 use crate::builtin::Builtin;
 use crate::filter::Broke;
 
-/// By how much the rate of rejects may differ from that of the last good version without a warning.
+/// Largest difference from the last good version's reject rate that causes no warning.
 const REJECTS_SHIFT: f64 = 0.2;
 
-/// How long to wait until the end of a trial is written down again that could not be.
+/// Interval between attempts to persist the end of a trial.
 const BETWEEN_TRIES: Duration = Duration::from_secs(10);
 
-/// When a new version is taken back, and when it has passed.
+/// The thresholds for passing a trial and for rolling back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrialRule {
-    /// After so many messages it has passed; a lister after a tenth as many listings. Zero: there are no trials.
+    /// Number of messages after which the trial is passed. A lister needs a tenth as many listings. Zero
+    /// disables trials.
     pub messages: u64,
-    /// Before so many messages it is not taken back; a lister, before a tenth as many listings.
+    /// Number of messages before which there is no rollback. For a lister, a tenth as many listings.
     pub minimum: u64,
-    /// It is taken back when it breaks on more than so many of a million.
+    /// Failure rate, in parts per million, above which the version is rolled back.
     pub broken_of_million: u32,
 }
 
 impl Default for TrialRule {
-    /// 1000 messages, at least 100, 1 %.
+    /// Returns 1000 messages, a minimum of 100, and a maximum failure rate of 1 %.
     fn default() -> Self {
         Self { messages: 1000, minimum: 100, broken_of_million: 10_000 }
     }
 }
 
 impl TrialRule {
-    /// The same for what is on trial as this: listings are fewer than messages, and each is somebody's.
+    /// Scales the rule for `kind`. Listings are rarer than messages, and each one affects a client.
     fn of(self, kind: Kind) -> Self {
         match kind {
             Kind::Filter => self,
@@ -63,45 +65,45 @@ impl TrialRule {
     }
 }
 
-/// The trial of a version, as whoever calls it sees it.
+/// A caller's handle to a running trial.
 #[derive(Clone)]
 pub struct Trial {
     running: Arc<Running>,
     last_good: Option<Arc<Configured>>,
 }
 
-/// A trial under way.
+/// Shared state of a running trial.
 pub(super) struct Running {
     key: Key,
-    /// What it is tried as: a filter, if it is both.
+    /// The kind on trial. An extension that implements both kinds is on trial as a filter.
     kind: Kind,
     rule: TrialRule,
     last_good: LastGood,
-    /// The version is the last good one: what is tried is the configuration of its class.
+    /// Whether the class configuration is on trial, with the version unchanged.
     of_configuration: bool,
-    /// Its class was configured meanwhile, and what is counted was counted since then.
+    /// Whether the counts were reset by a configuration change.
     is_anew: bool,
-    /// Messages (or listings) on which it gave a verdict …
+    /// Messages or listings for which the new version returned a verdict.
     verdicts: AtomicU64,
-    /// … and on which it alone broke.
+    /// Messages or listings on which only the new version failed.
     broke: AtomicU64,
-    /// How it broke the last time.
+    /// The most recent failure.
     last: Mutex<Option<Broke>>,
-    /// It has not come back from a call: it has failed, on however few messages.
+    /// Whether a call hung, which fails the trial regardless of the message count.
     stayed_away: AtomicBool,
-    /// Somebody is about to end it.
+    /// Whether a thread is already ending the trial.
     decided: AtomicBool,
     extensions: Weak<Extensions>,
 }
 
-/// How a trial ends, as it stood when that was found.
+/// The outcome of a trial and the counts at the time of the decision.
 struct End {
     failed: bool,
     judged: u64,
     broke: u64,
 }
 
-/// What is tried.
+/// The subject of a trial.
 #[derive(Clone, Copy)]
 struct Tried {
     kind: Kind,
@@ -109,43 +111,44 @@ struct Tried {
 }
 
 impl From<Kind> for Tried {
-    /// A version, as this.
+    /// Creates the subject for a version trial of this kind.
     fn from(kind: Kind) -> Self {
         Self { kind, of_configuration: false }
     }
 }
 
-/// The version that is kept warm, and what it was good with.
+/// The fallback version and the configuration with which it worked.
 #[derive(Clone)]
 struct LastGood {
     sha256: String,
     version: Arc<Version>,
-    /// The configuration that its class had.
+    /// The class configuration at that time.
     config: Option<Arc<Value>>,
-    /// It with that; `None` if it did not take that.
+    /// The version with that configuration applied, or `None` if it rejected the configuration.
     configured: Option<Arc<Configured>>,
 }
 
-/// What an entry holds of its version's trial.
+/// A registry entry's handle to its running trial.
 #[derive(Clone)]
 pub(super) struct OnTrial {
     running: Arc<Running>,
 }
 
 impl Trial {
-    /// The version that judges, or answers, what breaks the one on trial; `None` if it does not take the caller's
-    /// configuration, or had none.
+    /// Returns the fallback for messages or listings on which the new version fails. `None` if the last good
+    /// version rejects the caller's configuration or lacked one.
     pub fn last_good(&self) -> Option<&Arc<Configured>> {
         self.last_good.as_ref()
     }
 
-    /// Counts a batch, or a listing as one message: on how many the version on trial gave a verdict, and on how many it broke
-    /// although the last good one gave a verdict, how the last time. Never waits for the disk.
+    /// Records a batch, or a listing as one message. `verdicts` counts messages with a verdict from the
+    /// version on trial. `failures` counts those on which it failed while the last good version returned a
+    /// verdict, and `failure` is the last such failure. Never blocks on disk I/O.
     pub fn count(&self, verdicts: u64, broke: u64, how: Option<&Broke>) {
         self.running.count(verdicts, broke, how);
     }
 
-    /// The version on trial does not come back from a call.
+    /// Reports that a call to the version on trial hangs.
     pub fn stays_away(&self) {
         self.running.stayed_away.store(true, Ordering::Relaxed);
         self.running.count(0, 0, None);
@@ -153,7 +156,7 @@ impl Trial {
 }
 
 impl OnTrial {
-    /// For a caller with this configuration, or that of the class.
+    /// Returns the trial for a caller with `config`, or with the class configuration if that is `None`.
     pub(super) fn of(&self, kind: Kind, config: Option<&Value>) -> Option<Trial> {
         if self.running.of_configuration && config.is_some() {
             return None;
@@ -167,22 +170,22 @@ impl OnTrial {
         Some(Trial { running: Arc::clone(&self.running), last_good })
     }
 
-    /// The configuration to go back to, if it is the configuration that is tried.
+    /// Returns the rollback target if this is a configuration trial.
     pub(super) fn config_before(&self) -> Option<&Option<Arc<Value>>> {
         self.running.of_configuration.then_some(&self.running.last_good.config)
     }
 
-    /// The same, as it is kept on disk.
+    /// Returns the rollback target of a configuration trial in its persisted form.
     pub(super) fn kept_config(&self) -> Option<ConfigBefore> {
         self.config_before().map(|config| ConfigBefore { config: config.as_deref().cloned() })
     }
 
-    /// The digest of the last good version, if it is a version that is tried.
+    /// Returns the digest of the last good version if this is a version trial.
     pub(super) fn last_good(&self) -> Option<&str> {
         (!self.running.of_configuration).then_some(&self.running.last_good.sha256)
     }
 
-    /// The same from the beginning: what was counted so far was of another configuration.
+    /// Returns the same trial with its counts reset, after a configuration change.
     pub(super) fn anew(&self) -> Self {
         let Running { key, kind, rule, last_good, of_configuration, extensions, .. } = &*self.running;
         let tried = Tried { kind: *kind, of_configuration: *of_configuration };
@@ -205,7 +208,8 @@ impl OnTrial {
 }
 
 impl LastGood {
-    /// What an entry has shown to be good: what it goes back to, while it is on trial and has not judged enough to say.
+    /// Returns an entry's last good state. That is the entry itself, unless it is on trial and has not yet
+    /// proven good.
     fn of(entry: &Entry) -> Option<Self> {
         if let Some(trial) = &entry.trial.as_ref().filter(|trial| !trial.running.looks_good()) {
             return Some(trial.running.last_good.clone());
@@ -254,22 +258,22 @@ impl Running {
         if !(failed || judged >= self.rule.messages) || self.decided.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (this, end) = (Arc::clone(self), End { failed, judged, broke });
-        // Ending it writes to the disk, which whoever judges does not wait for.
+        let (this, outcome) = (Arc::clone(self), End { failed, judged, broke });
+        // Ending a trial writes to disk, which must not block a filter worker.
         let ender = std::thread::Builder::new().name("weir-trial".to_owned());
-        if let Err(error) = ender.spawn(move || this.end(&end)) {
-            warn!(class = %self.key, %error, "no thread to end a trial; with the next batch again");
+        if let Err(error) = ender.spawn(move || this.end(&outcome)) {
+            warn!(class = %self.key, %error, "cannot spawn a thread to end the trial; retrying after the next batch");
             self.decided.store(false, Ordering::Relaxed);
         }
     }
 
-    /// Ends it, as soon as that can be written down.
-    fn end(self: &Arc<Self>, end: &End) {
+    /// Ends the trial, retrying until the result can be persisted.
+    fn end(self: &Arc<Self>, outcome: &End) {
         while let Some(extensions) = self.extensions.upgrade() {
-            match extensions.end_trial(self, end) {
+            match extensions.end_trial(self, outcome) {
                 Ok(()) => return,
                 Err(reason) => {
-                    error!(class = %self.key, reason, "a trial cannot be ended; the last good version helps out");
+                    error!(class = %self.key, reason, "cannot end the trial; the last good version remains the fallback");
                 }
             }
             drop(extensions);
@@ -277,13 +281,13 @@ impl Running {
         }
     }
 
-    /// How many messages it was judged by so far, and on how many of them it broke.
+    /// Returns the number of messages counted and the number of failures among them.
     fn so_far(&self) -> (u64, u64) {
         let broke = self.broke.load(Ordering::Relaxed);
         (self.verdicts.load(Ordering::Relaxed) + broke, broke)
     }
 
-    /// Whether it is a version that would have failed by now if it were bad.
+    /// Returns whether this is a version trial that has reached the minimum message count without failing.
     fn looks_good(&self) -> bool {
         let (judged, broke) = self.so_far();
         let is_open = !self.of_configuration && !self.decided.load(Ordering::Relaxed);
@@ -297,13 +301,13 @@ impl Running {
     }
 
     fn how_it_broke(&self) -> String {
-        self.last.lock().as_ref().map_or_else(|| "it broke".to_owned(), ToString::to_string)
+        self.last.lock().as_ref().map_or_else(|| "unknown".to_owned(), ToString::to_string)
     }
 }
 
 impl Extensions {
-    /// The trial of a version that replaces the one of `before` with this configuration, if there is to be one. If it is the
-    /// last good version that comes back, the configuration may still have to be tried.
+    /// Returns the trial, if any, for a version that replaces the one in `before` with `config`. If it is the
+    /// last good version, the configuration may still need a trial.
     pub(super) fn trial_after(
         &self,
         before: &Entry,
@@ -315,7 +319,7 @@ impl Extensions {
         if good.sha256 == sha256 {
             return self.trial_of_configuration(before, sha256, config);
         }
-        // What references stand for has trials of its own.
+        // The target of a reference has its own trials.
         let refers = version.refers_to().is_some() || good.version.refers_to().is_some();
         if refers || good.version.counts().calls_away > 0 {
             return None;
@@ -324,8 +328,8 @@ impl Extensions {
         Some(self.trial(&before.registration.key, kind.into(), self.trial_rule()?, good))
     }
 
-    /// The trial of another configuration for the class of `before`, whose version in force from now on has these
-    /// bytes, if there is to be one: they have to be those that were good with the configuration before.
+    /// Returns the trial, if any, for a new class configuration. `sha256` is the artifact that will be
+    /// active, and it must be the one that worked with the previous configuration.
     pub(super) fn trial_of_configuration(
         &self,
         before: &Entry,
@@ -345,7 +349,7 @@ impl Extensions {
         Some(self.trial(&before.registration.key, of, self.trial_rule()?, good))
     }
 
-    /// A trial that was under way when weir stopped begins anew. Calls into the extension.
+    /// Restarts a version trial that was running at shutdown. Calls into the extension.
     pub(super) fn trial_again(
         &self,
         key: &Key,
@@ -356,7 +360,7 @@ impl Extensions {
         let record = kept.iter().find(|record| record.checksums.sha256 == sha256)?;
         let opened = self.reopen(key, record);
         let version = opened.inspect_err(|reason| {
-            warn!(class = %key, version = record.version, reason, "the last good version cannot be kept warm");
+            warn!(class = %key, version = record.version, reason, "cannot load the last good version for the trial");
         });
         let config = match &record.left {
             Some(left) => left.config.clone().map(Arc::new),
@@ -369,7 +373,7 @@ impl Extensions {
         Some(self.trial(key, kind.into(), self.trial_rule()?, last_good))
     }
 
-    /// The same for the trial of a configuration, of the version in force.
+    /// Restarts a configuration trial that was running at shutdown.
     pub(super) fn configuration_again(
         &self,
         registration: &Registration,
@@ -383,7 +387,7 @@ impl Extensions {
         }
         let configured = version.configured(before.as_deref().unwrap_or(&no_config()));
         let configured = configured.inspect_err(|refusal| {
-            warn!(%class, reason = refusal.reason, "the configuration before is not taken any more");
+            warn!(%class, reason = refusal.reason, "the extension no longer accepts its previous configuration");
         });
         let last_good = LastGood {
             sha256: registration.in_force.checksums.sha256.clone(),
@@ -395,7 +399,7 @@ impl Extensions {
         Some(self.trial(&registration.key, of, self.trial_rule()?, last_good))
     }
 
-    /// The rule, unless there are no trials.
+    /// Returns the trial rule, or `None` if trials are disabled.
     fn trial_rule(&self) -> Option<TrialRule> {
         let options = &self.door.as_ref()?.options;
         (options.trial.messages > 0 && options.keep_versions > 0).then_some(options.trial)
@@ -406,19 +410,19 @@ impl Extensions {
         OnTrial { running: Arc::new(running) }
     }
 
-    /// Puts a built-in on trial, in place of the one of its class: for tests of those who call extensions. It is
-    /// not taken back, since built-ins are not kept.
+    /// Replaces a class with a built-in and puts it on trial, for tests in other crates. It is never rolled
+    /// back, because built-ins are not retained.
     ///
     /// # Panics
-    /// When there is none of its class, or its schema is no JSON Schema.
+    /// Panics if the class is not registered or the schema is not a valid JSON Schema.
     #[doc(hidden)]
     pub fn put_on_trial(&self, builtin: Builtin, rule: TrialRule) {
         let class = crate::artifact::Loaded::description(&builtin).class.clone();
-        let before = self.entry(&class).expect("there is a version before it");
+        let before = self.entry(&class).expect("the class is already registered");
         self.put_builtin(builtin);
-        let entry = self.entry(&class).expect("it was put there");
-        let last_good = LastGood::of(&before).expect("a built-in is open");
-        let kind = tried_as(|kind| last_good.version.is(kind)).expect("it does something");
+        let entry = self.entry(&class).expect("the built-in was just added");
+        let last_good = LastGood::of(&before).expect("a built-in is always loaded");
+        let kind = tried_as(|kind| last_good.version.is(kind)).expect("a version implements at least one kind");
         let trial = self.trial(&Key::installed(class), kind.into(), rule, last_good);
         let entry = Entry { trial: Some(trial), ..Entry::clone(&entry) };
         self.swap(self.books.lock(), |table| table.put(entry));
@@ -431,7 +435,7 @@ impl Extensions {
             let on_trial = |entry: &Arc<Entry>| {
                 entry.trial.as_ref().is_some_and(|trial| Arc::ptr_eq(&trial.running, running))
             };
-            // Otherwise another version or a rollback has ended it.
+            // Another version or a rollback may already have ended this trial.
             let Some(entry) = entry.filter(on_trial) else { return Ok(()) };
             done = match end.failed {
                 true => self.take_back(&entry, running, end)?,
@@ -441,13 +445,13 @@ impl Extensions {
         Ok(())
     }
 
-    /// `false` if the entry has changed meanwhile.
+    /// Rolls back after a failed trial. Returns `false` if the entry has changed in the meantime.
     fn take_back(&self, entry: &Arc<Entry>, running: &Running, end: &End) -> Result<bool, String> {
         let reason = |last_good: &str| match running.stayed_away.load(Ordering::Relaxed) {
-            true => "it did not come back from a call".to_owned(),
+            true => "a call did not return".to_owned(),
             false => format!(
-                "{}it broke on {} of its first {} {}, on which {last_good} did not; the last time: {}",
-                if running.is_anew { "configured anew while it was on trial, " } else { "" },
+                "{}failed on {} of its first {} {}, which {last_good} handled; last failure: {}",
+                if running.is_anew { "reconfigured during its trial, then " } else { "" },
                 end.broke,
                 end.judged,
                 match running.kind {
@@ -458,17 +462,17 @@ impl Extensions {
             ),
         };
         if running.of_configuration {
-            return self.configure_back(entry, &reason("the one before")).map_err(|error| error.to_string());
+            return self.configure_back(entry, &reason("the previous configuration")).map_err(|error| error.to_string());
         }
         let LastGood { sha256, version, .. } = &running.last_good;
         let record = entry.registration.kept.iter().find(|record| record.checksums.sha256 == *sha256);
-        let record = record.ok_or_else(|| format!("the artifact {sha256} is not kept"))?;
+        let record = record.ok_or_else(|| format!("the artifact {sha256} is no longer retained"))?;
         let reason = Reason::Broke(reason(&format!("version {}", record.version)));
         let done = self.go_back(entry, record, version, &reason);
         Ok(done.map_err(|error| error.to_string())?.is_some())
     }
 
-    /// `false` if the entry has changed meanwhile.
+    /// Records a passed trial. Returns `false` if the entry has changed in the meantime.
     fn pass(&self, entry: &Arc<Entry>, running: &Running, end: &End) -> Result<bool, String> {
         let key = &running.key;
         let books = self.books.lock();
@@ -476,50 +480,52 @@ impl Extensions {
         let mut passed = Entry { trial: None, ..Entry::clone(&now) };
         if running.of_configuration {
             passed.registration.config_before = None;
-            let door = self.door.as_ref().ok_or("there is no door")?;
+            let door = self.door.as_ref().ok_or("this registry holds only built-in extensions")?;
             door.store.write_registration(&passed.registration).map_err(|error| error.to_string())?;
             self.swap(books, |table| table.put(passed));
-            info!(class = %key, judged = end.judged, broke = end.broke, "configuration has passed its trial");
+            info!(class = %key, evaluated = end.judged, failures = end.broke, "configuration passed its trial");
             return Ok(true);
         }
         passed.registration.last_good = None;
-        let door = self.door.as_ref().ok_or("there is no door")?;
+        let door = self.door.as_ref().ok_or("this registry holds only built-in extensions")?;
         door.store.write_registration(&passed.registration).map_err(|error| error.to_string())?;
         self.swap(books, |table| table.put(passed));
         let (version, End { judged, broke, .. }) = (&entry.registration.in_force.version, end);
-        info!(class = %key, version, judged, broke, "extension has passed its trial");
+        info!(class = %key, version, judged, broke, "extension passed its trial");
         if let Ok(version) = &entry.opened {
             warn_of_rejects(running, &version.counts());
         }
         Ok(true)
     }
 
-    /// How many versions and configurations were taken back by themselves since the start: they broke too often on trial.
+    /// Returns the number of versions and configurations rolled back automatically since startup.
     pub fn taken_back(&self) -> u64 {
         self.taken_back.load(Ordering::Relaxed)
     }
 }
 
-/// What a version is tried as that does these.
+/// Returns the kind for a trial, preferring `Filter` among the kinds that `implements` accepts.
 fn tried_as(does: impl Fn(Kind) -> bool) -> Option<Kind> {
     [Kind::Filter, Kind::Lister].into_iter().find(|kind| does(*kind))
 }
 
-/// Verdicts do not break; a version that says no to much more, or much less, is worth a look all the same.
+/// Warns if the reject rate has changed a lot. Rejects are not failures, but a large change deserves
+/// attention.
 fn warn_of_rejects(running: &Running, new: &Counts) {
     let old = running.last_good.version.counts();
     if let Some([before, now]) = shift_of_rejects(&old, new, running.rule.minimum) {
         let [before, now] = [before, now].map(|rate| format!("{:.0} %", rate * 100.0));
-        warn!(class = %running.key, before, now, "the new version rejects another part of the messages");
+        warn!(class = %running.key, before, now, "the new version's reject rate differs significantly from the previous version's");
     }
 }
 
-/// The rates of rejects, before and now, if both are known of at least `minimum` messages and they differ much.
+/// Returns the old and new reject rates if each covers at least `minimum` messages and they differ
+/// significantly.
 pub(super) fn shift_of_rejects(old: &Counts, new: &Counts, minimum: u64) -> Option<[f64; 2]> {
     if old.messages.min(new.messages) < minimum.max(1) {
         return None;
     }
-    #[expect(clippy::cast_precision_loss, reason = "a rate is rough")]
+    #[expect(clippy::cast_precision_loss, reason = "an approximate rate is sufficient")]
     let [before, now] = [old, new].map(|counts| counts.rejected as f64 / counts.messages as f64);
     ((before - now).abs() > REJECTS_SHIFT).then_some([before, now])
 }

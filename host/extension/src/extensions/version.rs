@@ -1,5 +1,5 @@
-//! A version: an opened artifact with what it declared and what it has done; and what instances are
-//! made from, a version with one configuration.
+//! Loaded extension versions, their configured forms from which instances are created, and their call
+//! statistics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,27 +24,27 @@ use crate::message::{Field, Messages};
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
-/// An opened artifact, checked. Shared by every configuration of it.
+/// A loaded and validated artifact, shared by all its configurations.
 pub(crate) struct Version {
     loaded: Arc<dyn Loaded>,
     identity: Arc<Identity>,
     schema: Schema,
-    /// What its calls are held to where nothing can cut them.
+    /// Limits for native code, whose calls cannot be interrupted. Overruns are only counted.
     uncut: Option<Limits>,
     counters: Arc<Counters>,
     configured: Configurations,
 }
 
-/// Which version of a class it is.
+/// The identity of a version within its class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// What it says of its own version.
+    /// The version that the artifact declares.
     pub version: String,
-    /// SHA-256 of its artifact, in hex; empty for a built-in.
+    /// SHA-256 of the artifact, in hex. Empty for a built-in.
     pub sha256: String,
 }
 
-/// One version with one configuration, in force: what instances are made from.
+/// A version with one configuration applied, from which instances are created.
 pub struct Configured {
     id: u64,
     class: ClassName,
@@ -54,108 +54,108 @@ pub struct Configured {
     fields: Arc<[Field]>,
     loaded: Arc<dyn Loaded>,
     counters: Arc<Counters>,
-    /// Calls of this configuration that stay away.
+    /// Number of hung calls with this configuration.
     away: AtomicU64,
-    /// Calls of it that take so long that others work in place of their threads.
+    /// Number of running calls that are so slow that their worker threads were replaced.
     slow: AtomicU64,
-    /// Whether it has given a verdict …
+    /// Whether this configuration has produced a verdict.
     works: AtomicBool,
-    /// … and whether it has broken on a message.
-    broke: AtomicBool,
+    /// Whether this configuration has failed on a message.
+        has_failed: AtomicBool,
 }
 
-/// What a caller adds to the counters of a version, once a batch.
+/// Statistics of one batch, which the caller adds to the version's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Calls made, those that judge a broken batch again included.
+    /// Calls made, including retries after a failed batch.
     pub calls: u64,
-    /// Messages that it accepted.
+    /// Messages accepted.
     pub accepted: u64,
-    /// Messages that it rejected.
+    /// Messages filtered out.
     pub rejected: u64,
-    /// Messages that it wants to be asked about again.
+    /// Messages rescheduled.
     pub rescheduled: u64,
-    /// Messages that it broke on when judged alone, or returned an error for.
+    /// Messages that failed when evaluated individually, or for which the filter returned an error.
     pub broke: u64,
-    /// Batches that broke although each of their messages passed alone.
+    /// Batches that failed although each of their messages succeeded individually.
     pub passed_alone: u64,
-    /// Listings that it answered.
+    /// Listings answered.
     pub answered: u64,
-    /// Calls that broke as a whole, by [`BrokeKind::ALL`].
+    /// Failed calls, indexed like [`CallFailureKind::ALL`].
     pub broken_calls: [u64; BrokeKind::ALL.len()],
     /// Time spent in calls.
     pub elapsed: Duration,
 }
 
 impl BrokeKind {
-    /// All of them, in the order of their numbers.
+    /// All kinds, in discriminant order.
     pub const ALL: [Self; 6] =
         [Self::Error, Self::Trap, Self::Panic, Self::Deadline, Self::Memory, Self::BadAnswer];
 }
 
 impl Tally {
-    /// Counts a call that broke as a whole.
+    /// Counts a failed call.
     pub fn broken_call(&mut self, kind: BrokeKind) {
         self.broken_calls[kind as usize] += 1;
     }
 }
 
-/// What a version has done: one artifact since it was opened, or all that had the version since weir started.
-/// *Said no* and *broke* are told apart.
+/// Call statistics of one artifact since it was loaded, or of all artifacts of a version since startup.
+/// Rejects and failures are counted separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Counts {
-    /// Calls.
+    /// Calls made.
     pub calls: u64,
-    /// Messages judged: the sum of the four below.
+    /// Messages evaluated: the sum of `accepted`, `rejected`, `rescheduled` and `failed`.
     pub messages: u64,
     /// Messages accepted.
     pub accepted: u64,
-    /// Messages rejected.
+    /// Messages filtered out.
     pub rejected: u64,
     /// Messages rescheduled.
     pub rescheduled: u64,
-    /// Messages that it broke on.
+    /// Messages on which the filter failed.
     pub broke: u64,
-    /// Batches that broke although each of their messages passed alone.
+    /// Batches that failed although each of their messages succeeded individually.
     pub passed_alone: u64,
     /// Listings answered.
     pub answered: u64,
-    /// Calls over messages that took longer than their deadline, and were waited for: nothing can cut a native
-    /// library.
+    /// Calls to a native filter that exceeded their deadline. They run to completion, because native code
+    /// cannot be interrupted.
     pub late_calls: u64,
-    /// Calls that broke as a whole, by kind; kinds that never happened are left out.
+    /// Failed calls by kind. Kinds that never occurred are omitted.
     pub broken_calls: BTreeMap<String, u64>,
     /// Time spent in calls, in microseconds.
     pub micros: u64,
-    /// An estimate of the time that half of the batches and listings did not exceed, in microseconds.
+    /// Estimated median duration of a batch or listing, in microseconds.
     pub p50_micros: u64,
-    /// The same of 99 in a hundred.
+    /// Estimated 99th percentile of the duration of a batch or listing, in microseconds.
     pub p99_micros: u64,
-    /// Instances that are alive at this moment, of all its configurations.
+    /// Live instances across all configurations.
     pub instances: u64,
-    /// Calls that have not come back at this moment, after so long that another thread works in place of theirs.
+    /// Calls that are currently hung and whose worker threads were replaced.
     #[serde(default)]
     pub calls_away: u64,
-    /// Bytes that the memories of its instances have at this moment, if it is a component.
+    /// Current memory of all instances in bytes, for a component.
     #[serde(default)]
     pub memory: u64,
-    /// How long it took by the clock until its code was there, in microseconds: compiled, by both compilers, or found.
+    /// Wall-clock microseconds spent compiling or loading cached code, summed over both compilers.
     #[serde(default)]
     pub compile_micros: u64,
-    /// How it broke the last time.
+    /// The most recent failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_broke: Option<String>,
-    /// The times of batches and listings that both are estimated from.
+    /// The latency histogram from which the percentiles are estimated.
     #[serde(skip)]
     pub times: Times,
 }
 
-/// Threads count in so many places, by turns as they come: two that add to one line of memory take it from each other with
-/// each batch. That is 2 KiB a version; with more threads than this, some share.
+/// Number of counter stripes, assigned to threads round-robin to avoid cache line contention on every batch.
+/// The stripes take 2 KiB per version. With more threads than stripes, some threads share one.
 const STRIPES: usize = 8;
 
-/// What is added to once a batch, by one thread mostly.
+/// The counters that are updated for every batch, usually by a single thread.
 #[derive(Default)]
 #[repr(align(128))]
 struct Stripe {
@@ -168,13 +168,13 @@ struct Stripe {
     times: Histogram,
 }
 
-/// Relaxed atomics: no reader needs them to agree with each other.
+/// The counters of a version. They are relaxed atomics, because readers need no consistent snapshot.
 #[derive(Default)]
 pub(super) struct Counters {
     stripes: [Stripe; STRIPES],
-    /// Whether it has given a verdict.
+    /// Whether the version has produced a verdict.
     works: AtomicBool,
-    /// Whether the totals include it.
+    /// Whether the totals include these counters.
     pub(super) is_enrolled: AtomicBool,
     broke: AtomicU64,
     passed_alone: AtomicU64,
@@ -183,16 +183,16 @@ pub(super) struct Counters {
     instances: AtomicU64,
     calls_away: AtomicU64,
     cost: Arc<Cost>,
-    /// Held for moments, by whoever has just seen it break.
+    /// Held briefly by the caller that observed a failure.
     last_broke: Mutex<Option<String>>,
 }
 
-/// An instance that is counted for as long as it lives.
+/// An instance that is included in the live instance count until it is dropped.
 struct Counted<T: ?Sized> {
-    /// First: what it takes is given back before nobody counts it any more.
+    /// Declared first, so that its resources are released before the counters are dropped.
     instance: Box<T>,
     counters: Arc<Counters>,
-    /// Whose it is, and what its calls are held to where nothing can cut them.
+    /// The class and advisory limits of a native instance.
     uncut: Option<(ClassName, Limits)>,
 }
 
@@ -223,9 +223,9 @@ impl MessageFilter for Counted<dyn MessageFilter> {
         let took = stopwatch.lap();
         if took > deadline {
             let late = self.counters.late_calls.fetch_add(1, Ordering::Relaxed) + 1;
-            // The first, the second, the fourth, …: it may be late with every call.
+            // Log only at powers of two, because every call may be late.
             if late.is_power_of_two() {
-                tracing::warn!(%class, ?took, ?deadline, rows = rows.len(), late, "a native filter took longer than its deadline");
+                tracing::warn!(%class, ?took, ?deadline, rows = rows.len(), late, "native filter exceeded its deadline");
             }
         }
         judged
@@ -239,14 +239,14 @@ impl TopicLister for Counted<dyn TopicLister> {
 }
 
 impl Version {
-    /// Checks what an opened artifact declares; `sha256` is its digest, in hex. Where nothing can cut its calls,
-    /// `uncut` is what they are held to: one that takes longer is counted.
+    /// Validates the description of a loaded artifact. `sha256` is its digest in hex. `advisory_limits` is
+    /// set for code that cannot be interrupted, whose late calls are counted.
     ///
     /// # Errors
-    /// When it declares no kind, or a schema that is none.
+    /// Fails if the artifact declares no kind or an invalid schema.
     pub(super) fn new(loaded: Arc<dyn Loaded>, sha256: &str, uncut: Option<Limits>) -> Result<Self, String> {
         if loaded.description().kinds.is_empty() {
-            return Err("it declares no kind; expected filter, lister or both".to_owned());
+            return Err("the artifact declares no kind; expected filter, lister or both".to_owned());
         }
         let schema = Schema::compile(&loaded.description().schema)?;
         let version = loaded.description().version.clone();
@@ -262,46 +262,47 @@ impl Version {
         })
     }
 
-    /// What it says of itself.
+    /// Returns the metadata that the artifact declares.
     pub(super) fn description(&self) -> &crate::artifact::Description {
         self.loaded.description()
     }
 
-    /// What it stands for, if it is a reference.
+    /// Returns the target if this is a reference.
     pub(super) fn refers_to(&self) -> Option<&Reference> {
         self.loaded.refers_to()
     }
 
-    /// Who compiled what runs of it.
+    /// Returns the compiler that produced the running code.
     pub(super) fn compiled_by(&self) -> Option<CompiledBy> {
         self.loaded.compiled_by()
     }
 
-    /// Whether it does this.
+    /// Returns whether this version implements `kind`.
     pub(super) fn is(&self, kind: Kind) -> bool {
         self.description().kinds.contains(&kind)
     }
 
-    /// This version with that configuration; the same `Arc` as long as anybody uses it.
+    /// Returns this version with `config` applied. The same `Arc` is returned while it is in use.
     ///
-    /// Calls into the extension the first time, and again after it broke, at once or after a while; a no is remembered.
+    /// The first call runs extension code. A rejection is cached, and a failure is retried immediately or
+    /// after a backoff.
     pub(super) fn configured(&self, config: &Value) -> Result<Arc<Configured>, Refusal> {
         self.configured.get(config, || self.configure(config))
     }
 
-    /// As [`configured`](Self::configured), as far as that is known without a call into the extension.
+    /// Checks `config` against the cache or the schema, without calling the extension.
     pub(super) fn known(&self, config: &Value) -> Result<(), Refusal> {
         match self.configured.known(config) {
-            Some(known) => known.map(drop),
+            Some(cached) => cached.map(drop),
             None => self.schema.check(config),
         }
     }
-    /// What this artifact has done.
+    /// Returns the call statistics of this artifact.
     pub(super) fn counts(&self) -> Counts {
         self.counters.read()
     }
 
-    /// What counts it.
+    /// Returns the counters of this artifact.
     pub(super) fn counters(&self) -> &Arc<Counters> {
         &self.counters
     }
@@ -309,7 +310,7 @@ impl Version {
     fn configure(&self, config: &Value) -> Result<Arc<Configured>, Refusal> {
         let text = config.to_string();
         if text.len() > MAX_CONFIG_BYTES {
-            let reason = format!("it has {} bytes, at most {MAX_CONFIG_BYTES} are taken", text.len());
+            let reason = format!("the configuration has {} bytes; the limit is {MAX_CONFIG_BYTES}", text.len());
             return Err(Refusal::whole(reason));
         }
         self.schema.check(config)?;
@@ -320,7 +321,7 @@ impl Version {
             | BrokeKind::Deadline
             | BrokeKind::Memory
             | BrokeKind::BadAnswer => {
-                let reason = format!("it broke when it was given its configuration: {broke}");
+                let reason = format!("the extension failed while applying its configuration: {broke}");
                 Refusal { broke: true, ..Refusal::whole(reason) }
             }
         })?;
@@ -336,120 +337,122 @@ impl Version {
             away: AtomicU64::new(0),
             slow: AtomicU64::new(0),
             works: AtomicBool::new(false),
-            broke: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
         }))
     }
 }
 
 impl Configured {
-    /// A number that no other version or configuration has: the key of a worker's instances.
+    /// Returns an id that is unique to this version and configuration. Workers key their instances by it.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The class that it is a version of.
+    /// Returns the class name.
     pub fn class(&self) -> &ClassName {
         &self.class
     }
 
-    /// Which version of it.
+    /// Returns the version and digest.
     pub fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
-    /// The fields that it reads.
+    /// Returns the fields that the extension reads.
     pub fn reads(&self) -> &Arc<[Field]> {
         &self.fields
     }
 
-    /// Whether it is a component: a view that is judged by components only is made by
-    /// [`Messages::for_components`].
+    /// Returns whether this is a component. Use [`Messages::for_components`] for a view that only components
+    /// evaluate.
     pub fn is_component(&self) -> bool {
         self.loaded.is_component()
     }
 
-    /// On how many messages its version has broken, of whatever topics, if that has never given a verdict; else 0.
+    /// Returns the number of messages on which this version has failed, across all topics, if it has never
+    /// produced a verdict. Otherwise returns 0.
     pub fn only_broke(&self) -> u64 {
         let Counters { works, broke, .. } = &*self.counters;
         if works.load(Ordering::Relaxed) { 0 } else { broke.load(Ordering::Relaxed) }
     }
 
-    /// Whether it has given a verdict with this configuration, on whatever topic.
+    /// Returns whether this configuration has produced a verdict on any topic.
     pub fn has_worked(&self) -> bool {
         self.works.load(Ordering::Relaxed)
     }
 
-    /// Whether it has broken on a message with this configuration.
+    /// Returns whether this configuration has failed on a message.
     pub fn has_broken(&self) -> bool {
-        self.broke.load(Ordering::Relaxed)
+        self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Whether it is at a call that takes long, or does not come back from one.
+    /// Returns whether a call is currently slow or hung.
     pub fn is_held_up(&self) -> bool {
         self.slow.load(Ordering::Relaxed) > 0 || self.calls_away() > 0
     }
 
-    /// A call of it takes long, and another thread works in place of its own.
+    /// Records that a call is slow and its worker thread was replaced.
     pub fn is_slow(&self) {
         self.slow.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One that [was slow](Self::is_slow) is over.
+    /// Records the end of a [slow call](Self::begin_slow_call).
     pub fn was_slow(&self) {
         self.slow.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// A fresh instance for the calling worker.
+    /// Creates a filter instance for the calling worker.
     ///
     /// # Errors
-    /// When it cannot be made, with the reason.
+    /// Fails if the instance cannot be created.
     pub fn filter(self: &Arc<Self>) -> Result<Box<dyn MessageFilter>, Broke> {
         let instance = self.loaded.filter(&self.config, &self.fields)?;
         Ok(Counted::new(self, instance))
     }
 
-    /// A fresh lister for the calling worker.
+    /// Creates a lister instance for the calling worker.
     ///
     /// # Errors
-    /// When it cannot be made, with the reason.
+    /// Fails if the instance cannot be created.
     pub fn lister(self: &Arc<Self>) -> Result<Box<dyn TopicLister>, Broke> {
         let instance = self.loaded.lister(&self.config)?;
         Ok(Counted::new(self, instance))
     }
 
-    /// Remembers how it broke, for people who ask; once a batch.
+    /// Records the most recent failure for status queries. Call at most once per batch.
     pub fn broke(&self, how: &Broke) {
         *self.counters.last_broke.lock() = Some(how.to_string());
     }
 
-    /// A call of it has not come back for long, and holds its thread until it does.
+    /// Records that a call hangs. It occupies its thread until it returns.
     pub fn stays_away(&self) {
         self.away.fetch_add(1, Ordering::Relaxed);
         self.counters.calls_away.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One that [stayed away](Self::stays_away) has come back.
+    /// Records that a [hung call](Self::begin_hung_call) has returned.
     pub fn came_back(&self) {
         self.away.fetch_sub(1, Ordering::Relaxed);
         self.counters.calls_away.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// How many calls of it stay away at this moment; those of its version with other configurations do not count.
+    /// Returns the number of hung calls with this configuration only.
     pub fn calls_away(&self) -> u64 {
         self.away.load(Ordering::Relaxed)
     }
 
-    /// Whether it is not to be called any more, since so many calls of its version stay away. One that always comes
-    /// back itself is called until they are four times as many: others may be taken back to its configuration.
+    /// Returns whether this extension must no longer be called because its version has at least `limit` hung
+    /// calls. A configuration with no hung calls of its own is allowed four times the limit, because it may
+    /// be a rollback target.
     pub fn is_given_up(&self, most: u64) -> bool {
         let of_version = self.counters.calls_away.load(Ordering::Relaxed);
         of_version >= most && (self.calls_away() > 0 || of_version >= most.saturating_mul(4))
     }
 
-    /// Adds to the counters of this version. Once a batch: each number is an atomic addition.
+    /// Adds a batch to the version's counters. Each non-zero value costs an atomic addition.
     pub fn count(&self, tally: &Tally) {
         self.counters.add(tally);
-        // Read first: the line is shared by all threads.
+        // Read before writing, because all threads share this cache line.
         let note = |flag: &AtomicBool, is: bool| {
             if is && !flag.load(Ordering::Relaxed) {
                 flag.store(true, Ordering::Relaxed);
@@ -458,12 +461,12 @@ impl Configured {
         let works = tally.accepted + tally.rejected + tally.rescheduled > 0;
         note(&self.counters.works, works);
         note(&self.works, works);
-        note(&self.broke, tally.broke > 0);
+        note(&self.has_failed,tally.broke > 0);
     }
 }
 
 impl Counts {
-    /// Adds what another one has done.
+    /// Adds `other` to these statistics.
     pub(super) fn add(&mut self, other: &Self) {
         self.calls += other.calls;
         self.messages += other.messages;

@@ -1,4 +1,4 @@
-//! How an extension leaves the table: its file is deleted, or somebody removes it.
+//! Unregistration of extensions, by explicit removal or because their file was deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use super::table::{Entry, Origin, Registration};
 use super::{Books, Door, Extensions};
 
 impl Extensions {
-    /// Takes an extension out of the table, with its kept versions and the configuration that REST set.
-    /// Calls in flight end on it. Its file, if it has one, stays, is listed in [`refused`](Self::refused)
-    /// and brings it back once it is written anew.
+    /// Removes an extension, its previous versions, and any configuration set through the REST API. Calls in
+    /// flight finish on it. Its source file, if any, is left in place and listed in
+    /// [`rejected_files`](Self::rejected_files); rewriting the file restores the class.
     ///
     /// # Errors
-    /// When there is none, when it is built in, or when it is in use and `force` is not given.
+    /// Fails if the class is not registered, is built in, or is in use and `force` is not set.
     pub fn remove(&self, class: &ClassName, force: bool) -> Result<(), RemoveError> {
         if !force && let Some(kind) = self.used_as(class) {
             return Err(RemoveError::InUse { class: class.clone(), kind });
@@ -26,10 +26,10 @@ impl Extensions {
         self.remove_key(&Key::installed(class.clone()))
     }
 
-    /// Takes away what a group registered for itself. Its consumers send it again as long as they live.
+    /// Removes a group's registration. The group's consumers send it again for as long as they run.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if there is no such registration.
     pub fn remove_from_group(&self, group: &Scope, class: &ClassName) -> Result<(), RemoveError> {
         self.remove_key(&Key { scope: group.clone(), class: class.clone() })
     }
@@ -52,12 +52,13 @@ impl Extensions {
         Ok(())
     }
 
-    /// A file of the drop folder is gone: its digest is forgotten, and what is in force from it withdrawn,
-    /// and only that. Gives back the classes that were withdrawn: several, if the file brought another
-    /// class after a first one.
+    /// Handles the deletion of a file from the plugin directory: forgets its digest and unregisters the
+    /// classes that are active from it. Returns those classes. There can be several if the file's class has
+    /// changed.
     ///
-    /// What it held before other bytes that were refused stays: who deletes those does not mean it. So does a class that
-    /// another file waits to bring, until that has replaced it.
+    /// If the file's last content was rejected, its earlier version remains active, because the operator
+    /// meant to delete only the bad content. A class that a conflicting file is waiting to provide also
+    /// remains active until that file replaces it.
     pub fn file_gone(&self, path: &Path) -> Vec<ClassName> {
         let Some(door) = &self.door else { return Vec::new() };
         let mut books = self.books.lock();
@@ -77,19 +78,19 @@ impl Extensions {
         if (taken.is_some() || conflicted)
             && let Err(error) = door.store.write_files(&books.files, &books.conflicting)
         {
-            // After a restart it is gone still, and found to be so again.
-            warn!(path = %path.display(), %error, "the removal of this file is not kept");
+            // This is harmless: the deletion is detected again after a restart.
+            warn!(path = %path.display(), %error, "failed to persist the file's deletion");
         }
         let withdrawn = self.withdraw(door, books, path, None);
         if !heirs.is_empty() {
-            // Whoever waited is tried again.
+            // Trigger a retry of the conflicting files.
             self.swap(self.books.lock(), |_| {});
         }
         withdrawn
     }
 
-    /// The drop folder was missing when weir started, a disk that is not there yet, say: what is in force from its files
-    /// stays, as it does when the folder goes while weir runs.
+    /// Records that the plugin directory was missing at startup, for example because a volume is not mounted
+    /// yet. Extensions from its files remain active, as they do if the directory disappears at run time.
     pub fn folder_was_missing(&self, folder: &Path) {
         let Some(door) = &self.door else { return };
         let mut books = self.books.lock();
@@ -99,31 +100,33 @@ impl Extensions {
         classes.iter().for_each(|class| self.keep_without_file(door, &books, class));
         books.files.retain(|path, _| !path.starts_with(folder));
         if let Err(error) = door.store.write_files(&books.files, &books.conflicting) {
-            warn!(folder = %folder.display(), %error, "that the folder was missing is not kept");
+            warn!(folder = %folder.display(), %error, "failed to persist that the plugin directory was missing");
         }
     }
 
-    /// A class has no file any more, and stays in force.
+    /// Detaches a class from its file, so that it remains active without it.
     fn keep_without_file(&self, door: &Door, books: &MutexGuard<'_, Books>, class: &ClassName) {
         let Some(entry) = self.entry(class) else { return };
         let Origin::File(path) = entry.registration.in_force.origin.clone() else { return };
         let mut entry = Entry::clone(&entry);
         entry.registration.in_force.origin = Origin::Kept(path.clone());
         if let Err(error) = door.store.write_registration(&entry.registration) {
-            warn!(%class, %error, "in force until the next start only: that its file is gone is not kept");
+            warn!(%class, %error, "failed to persist the loss of the extension's file; it remains active only until the \
+                 next startup");
         }
-        info!(%class, path = %path.display(), "extension stays in force, although its file is gone");
+        info!(%class, path = %path.display(), "extension remains active although its file is missing");
         self.edit(books, |table| table.put(entry));
     }
 
-    /// The classes that are in force from a file.
+    /// Returns the classes whose active version comes from a file.
     pub(super) fn brought_by(&self, path: &Path) -> Vec<ClassName> {
         let table = self.table.load();
         let from_it = table.entries.values().filter(|entry| entry.origin_file() == Some(path));
         from_it.map(|entry| entry.registration.key.class.clone()).collect()
     }
 
-    /// Withdraws what is in force from a file, but for the class that it brings now. Gives back what was.
+    /// Unregisters the classes that are active from a file, except the one that it now provides, and returns
+    /// them.
     pub(super) fn withdraw(
         &self,
         door: &Door,
@@ -141,14 +144,15 @@ impl Extensions {
         for registration in &gone {
             let class = &registration.key.class;
             if let Err(error) = door.store.remove_registration(&registration.key) {
-                warn!(%class, %error, "withdrawn until the next start only");
+                warn!(%class, %error, "failed to persist the unregistration; it lasts only until the next startup");
             }
-            let why = now.map_or_else(|| "is gone".to_owned(), |now| format!("brings {now} now"));
+            let why = now.map_or_else(|| "was deleted".to_owned(), |now| format!("now provides {now}"));
             match self.used_as(class) {
-                None => info!(%class, path = %path.display(), "extension withdrawn: its file {why}"),
+                None => info!(%class, path = %path.display(), "extension unregistered: its file {why}"),
                 Some(kind) => warn!(
                     %class, path = %path.display(),
-                    "extension withdrawn: its file {why}; it is in use as a {kind}, and who uses it waits for another one"
+                    "extension unregistered: its file {why}; it is in use as a {kind}, and its users \
+                         wait until it is registered again"
                 ),
             }
         }
@@ -162,8 +166,8 @@ impl Extensions {
     }
 }
 
-/// Deletes what is kept of a registration, and the configuration that REST set for its class. Both go, or
-/// neither.
+/// Deletes a stored registration and the class configuration set through the REST API. Either both are
+/// deleted or neither.
 fn forget(door: &Door, books: &mut Books, registration: &Registration) -> io::Result<()> {
     let class = &registration.key.class;
     let by_rest = registration.key.is_installed() && door.options.config_of(class).is_none();
@@ -183,7 +187,8 @@ fn forget(door: &Door, books: &mut Books, registration: &Registration) -> io::Re
             _ => Ok(()),
         });
     if let Err(error) = put_back {
-        error!(%class, %error, "the extension is in force still; the next start does not find all of it");
+        error!(%class, %error, "failed to undo a partial removal; the extension remains active, but will be incomplete at \
+             the next startup");
     }
     Err(refused)
 }

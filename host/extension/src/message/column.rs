@@ -1,43 +1,45 @@
-//! The cells of one field, for all messages of a batch.
+//! Column storage: the cells of one field for all messages of a batch.
 //!
-//! Borrowed, as native libraries take them; or, where only components judge, copied right away into the form
-//! that they are sent in (`filter.judge` in `wit/weir.wit`): a batch is then made of whole columns.
+//! Cells are normally borrowed, in the layout that native libraries use. If all filters are components, cells
+//! are copied directly into the layout of `filter.judge` in `wit/weir.wit`, so that a batch is assembled from
+//! whole columns.
 
 use weir_plugin_api::native::{Slot, Value};
 
 use super::{Cell, CellKind};
 
-/// One field of all messages, in their order. That of a property may end early: what comes after is missing.
+/// One field of all messages, in message order. A property column may be short; its remaining cells are
+/// missing.
 pub(crate) enum Column<'a> {
-    /// Borrowed from the entries.
+    /// Cells borrowed from the entries.
     Slots(Vec<Slot<'a>>),
-    /// A property as text, copied.
+    /// A property copied as text.
     Texts(Texts),
-    /// A property as a number.
+    /// A property parsed as a number.
     Numbers(Numbers),
 }
 
-/// Texts, one after the other, and where each ends.
+/// Concatenated text values and their end offsets.
 #[derive(Default)]
 pub(crate) struct Texts {
-    /// What they are, up to `used`; room beyond.
+    /// The values up to `used`, followed by spare capacity.
     data: Vec<u8>,
     used: usize,
-    /// A little-endian u32 each. A missing one is as an empty one.
+    /// End offsets as little-endian u32. A missing value has length zero.
     ends: Vec<[u8; 4]>,
     absent: Absent,
 }
 
-/// Numbers, as little-endian i64. A missing one is 0.
+/// Numbers as little-endian i64. A missing value is stored as 0.
 #[derive(Clone, Default)]
 pub(crate) struct Numbers {
     data: Vec<[u8; 8]>,
     absent: Absent,
 }
 
-/// A field of some messages, to which no cell is added any more: other columns take theirs from it.
+/// An immutable column from which other columns copy their cells.
 pub(super) enum Finished {
-    /// As [`Texts`], without room.
+    /// Like [`TextColumn`], without spare capacity.
     Texts {
         data: Box<str>,
         ends: Vec<[u8; 4]>,
@@ -46,29 +48,29 @@ pub(super) enum Finished {
     Numbers(Numbers),
 }
 
-/// Which cells of a column are missing: a bit each, lowest first; nothing, as long as none is.
+/// Bitmap of missing cells, least significant bit first. Empty if no cell is missing.
 #[derive(Clone, Default)]
 pub(crate) struct Absent {
     bits: Vec<u8>,
 }
 
-/// The most bytes of room that a column of texts keeps from one batch to the next.
+/// Maximum buffer size that a text column retains between batches.
 const MAX_SPARE: usize = 1 << 20;
 
-/// The least that one grows by, in bytes.
+/// Minimum growth of a text column's buffer.
 const LEAST: usize = 4 << 10;
 
-/// The room that was left is not enough.
+/// The values do not fit in the buffer.
 pub(super) struct Full;
 
 impl<'a> Column<'a> {
-    /// No cells, for another batch: keeps the memory.
+    /// Clears the column for another batch and retains its memory.
     #[inline(always)]
     pub(super) fn recycle<'b>(self) -> Column<'b> {
         match self {
             Self::Slots(mut slots) => {
                 slots.clear();
-                // Collecting a vector into one of another lifetime reuses its memory.
+                // Collecting in place reuses the allocation with a different lifetime.
                 Column::Slots(slots.into_iter().map(|_| Slot::MISSING).collect())
             }
             Self::Texts(mut texts) => {
@@ -86,7 +88,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// How many cells there are.
+    /// Returns the number of cells.
     #[inline]
     pub(super) fn len(&self) -> usize {
         match self {
@@ -96,7 +98,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Makes the cells of all rows but the first `n` missing.
+    /// Drops all cells after the first `n`, which makes them missing.
     pub(super) fn truncate(&mut self, n: usize) {
         match self {
             Self::Slots(slots) => slots.truncate(n),
@@ -108,7 +110,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Makes cells that are not there missing, so that there are `n` of them at least.
+    /// Pads the column with missing cells to at least `n` cells.
     pub(super) fn extend_to(&mut self, n: usize) {
         match self {
             Self::Slots(slots) if slots.len() < n => slots.resize(n, Slot::MISSING),
@@ -118,7 +120,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Sets a property's cell of the last row.
+    /// Sets the property cell of `row`, which must be the last row.
     pub(super) fn set_last(&mut self, row: usize, value: &'a str, as_number: bool) {
         self.truncate(row);
         self.extend_to(row);
@@ -130,7 +132,8 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Its cells, which are of this kind, for good; `None` for bytes, and for texts of more than so many bytes together.
+    /// Returns an immutable copy of the column. Returns `None` for a bytes column and for text of more than
+    /// `max_bytes` in total.
     pub(super) fn finished(&self, kind: CellKind, most_bytes: usize) -> Option<Finished> {
         let cells = (0..self.len()).map(|row| self.cell(row));
         match (self, kind) {
@@ -156,7 +159,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Appends cells of the same field.
+    /// Appends the cells of a frozen column for the same field.
     pub(super) fn extend_from(&mut self, cells: &'a Finished) {
         let first = self.len();
         match (&mut *self, cells) {
@@ -176,7 +179,7 @@ impl<'a> Column<'a> {
                 texts.ends.extend(ends.iter().map(|own| end(before + u32::from_le_bytes(*own) as usize)));
             }
             (Self::Numbers(numbers), Finished::Numbers(more)) => numbers.data.extend_from_slice(&more.data),
-            (Self::Texts(_) | Self::Numbers(_), _) => unreachable!("the cells of a field are of one kind"),
+            (Self::Texts(_) | Self::Numbers(_), _) => unreachable!("all cells of a field have the same kind"),
         }
         let (Finished::Texts { absent, .. } | Finished::Numbers(Numbers { absent, .. })) = cells;
         for row in absent.rows().map(|row| first + row) {
@@ -187,7 +190,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// The cell of one row.
+    /// Returns the cell of a row.
     #[inline]
     pub(crate) fn cell(&self, row: usize) -> Cell<'_> {
         match self {
@@ -198,20 +201,20 @@ impl<'a> Column<'a> {
                 Value::Missing | Value::Flag(_) => Cell::Missing,
             },
             Self::Texts(texts) => texts.get(row).map_or(Cell::Missing, |text| {
-                Cell::Text(std::str::from_utf8(text).expect("it was copied from a text"))
+                Cell::Text(std::str::from_utf8(text).expect("the bytes were copied from a str"))
             }),
             Self::Numbers(numbers) => numbers.get(row).map_or(Cell::Missing, Cell::Number),
         }
     }
 }
 
-/// What a property says that is to be a number: digits, with a sign if need be.
+/// Parses a property as an integer: digits with an optional sign.
 #[inline(always)]
 pub(super) fn whole_number(text: &str) -> Option<i64> {
     small_number(text).or_else(|| text.parse().ok())
 }
 
-/// Nearly all numbers that one filters by have one digit or two.
+/// Fast path for one or two digits, which covers nearly all numbers used in filters.
 #[inline(always)]
 pub(super) fn small_number(text: &str) -> Option<i64> {
     let digit = |byte: u8| Some(u64::from(byte).wrapping_sub(b'0'.into())).filter(|digit| *digit < 10);
@@ -223,7 +226,7 @@ pub(super) fn small_number(text: &str) -> Option<i64> {
     Some(number.cast_signed())
 }
 
-/// Appends the cells of up to `n` items, as long as each has one.
+/// Appends cells for up to `n` items, stopping at the first item that has none.
 #[inline(always)]
 pub(super) fn extend_while<T, C>(
     cells: &mut Vec<C>,
@@ -231,7 +234,8 @@ pub(super) fn extend_while<T, C>(
     mut items: impl Iterator<Item = T>,
     mut cell: impl FnMut(T) -> Option<C>,
 ) {
-    // Taken out, its length stays in a register; and the loop's end is the look for room that pushing needs.
+    // Moving the vector to a local keeps its length in a register, and the loop condition doubles as the
+    // capacity check of `push`.
     let mut own = std::mem::take(cells);
     let most = own.len() + n;
     own.reserve(n);
@@ -250,22 +254,22 @@ pub(super) fn number_slot(text: &str) -> Slot<'_> {
 }
 
 impl Texts {
-    /// The texts themselves.
+    /// Returns the concatenated values.
     pub(crate) fn data(&self) -> &[u8] {
         &self.data[..self.used]
     }
 
-    /// Where each ends.
+    /// Returns the end offset of each value.
     pub(crate) fn ends(&self) -> &[[u8; 4]] {
         &self.ends
     }
 
-    /// Which are missing.
+    /// Returns the bitmap of missing cells.
     pub(crate) fn absent(&self) -> &Absent {
         &self.absent
     }
 
-    /// The bytes of one; `None` if it is missing.
+    /// Returns the bytes of a row, or `None` if the cell is missing.
     #[inline]
     pub(crate) fn get(&self, row: usize) -> Option<&[u8]> {
         if row >= self.ends.len() || self.absent.has(row) {
@@ -277,7 +281,7 @@ impl Texts {
 
     fn finished(&self, most_bytes: usize) -> Option<Finished> {
         (self.used <= most_bytes).then(|| {
-            let data = std::str::from_utf8(self.data()).expect("it was copied from texts").into();
+            let data = std::str::from_utf8(self.data()).expect("the bytes were copied from strs").into();
             Finished::Texts { data, ends: self.ends.clone(), absent: self.absent.clone() }
         })
     }
@@ -315,8 +319,9 @@ impl Texts {
         self.used += text.len();
     }
 
-    /// Appends the texts of up to `n` items, as long as each has one of this `length`, which is N to 2 N, and there is room.
-    /// Where each goes does not hang on those before it, so the processor works on many at once.
+    /// Appends the values of up to `n` items while each has exactly `length` bytes and fits in the buffer.
+    /// `length` must be between N and 2N. The destinations are independent of each other, so the CPU can
+    /// overlap the copies.
     #[inline(always)]
     pub(super) fn extend_alike<'t, T, const N: usize>(
         &mut self,
@@ -339,10 +344,10 @@ impl Texts {
         self.used += done * length;
     }
 
-    /// Appends `n` texts: one for each item, and missing ones where there are fewer.
+    /// Appends `n` values, one per item, padded with missing cells.
     ///
     /// # Errors
-    /// When there is no room for them: after [`make_room`](Self::make_room) they are to be given again.
+    /// Fails if the values do not fit. Call [`reserve_more`](Self::reserve_more) and retry.
     #[inline(always)]
     pub(super) fn extend<'t, T>(
         &mut self,
@@ -377,36 +382,36 @@ impl Texts {
         Ok(())
     }
 
-    /// Makes room for more texts.
+    /// Grows the buffer.
     pub(super) fn make_room(&mut self) {
         self.grow(LEAST);
     }
 
-    /// Grows by doubling, and by so much at least.
+    /// Grows the buffer to at least twice its size, with space for at least `more` further bytes.
     #[cold]
     #[inline(never)]
     fn grow(&mut self, more: usize) {
         let wanted = self.used.saturating_add(more).max(2 * self.data.len());
         assert!(
             u32::try_from(wanted).is_ok(),
-            "the values of one property in one batch have less than 4 GiB"
+            "the values of one property in a batch must total less than 4 GiB"
         );
         self.data.resize(wanted, 0);
     }
 }
 
 impl Numbers {
-    /// The numbers themselves.
+    /// Returns the encoded numbers.
     pub(crate) fn data(&self) -> &[[u8; 8]] {
         &self.data
     }
 
-    /// Which are missing.
+    /// Returns the bitmap of missing cells.
     pub(crate) fn absent(&self) -> &Absent {
         &self.absent
     }
 
-    /// One of them; `None` if it is missing.
+    /// Returns the number of a row, or `None` if the cell is missing.
     #[inline]
     pub(crate) fn get(&self, row: usize) -> Option<i64> {
         let number = self.data.get(row).filter(|_| !self.absent.has(row))?;
@@ -426,7 +431,7 @@ impl Numbers {
         }
     }
 
-    /// Appends the numbers of up to `n` items, as long as each has a small one.
+    /// Appends the numbers of up to `n` items while each has one or two digits.
     #[inline(always)]
     pub(super) fn extend_alike<'t, T>(
         &mut self,
@@ -437,7 +442,7 @@ impl Numbers {
         extend_while(&mut self.data, n, items, |item| Some(small_number(text(item)?)?.to_le_bytes()));
     }
 
-    /// Appends `n` numbers: one for each item, and missing ones where there are fewer.
+    /// Appends `n` numbers, one per item, padded with missing cells.
     #[inline(always)]
     pub(super) fn extend<'t, T>(
         &mut self,
@@ -462,24 +467,24 @@ impl Numbers {
 }
 
 impl Absent {
-    /// Whether a cell is missing.
+    /// Returns whether the cell of `row` is missing.
     #[inline]
     pub(crate) fn has(&self, row: usize) -> bool {
         self.bits.get(row / 8).is_some_and(|bits| bits >> (row % 8) & 1 != 0)
     }
 
-    /// Whether some cell is.
+    /// Returns whether any cell is missing.
     #[inline]
     pub(crate) fn any(&self) -> bool {
         !self.bits.is_empty()
     }
 
-    /// Those that are.
+    /// Returns the rows with missing cells.
     fn rows(&self) -> impl Iterator<Item = usize> {
         (0..self.bits.len() * 8).filter(|row| self.has(*row))
     }
 
-    /// Writes the presence of so many cells as there is room for bits: 1 for those that are there.
+    /// Fills `presence` with the inverted bitmap, in which 1 marks a present cell.
     pub(crate) fn write_presence(&self, presence: &mut [u8]) {
         let absent = self.bits.iter().chain(std::iter::repeat(&0));
         presence.iter_mut().zip(absent).for_each(|(presence, absent)| *presence = !absent);
@@ -505,20 +510,20 @@ impl Absent {
     }
 }
 
-/// An offset: `grow` bounds them.
+/// Encodes an offset. `grow` guarantees that it fits in a u32.
 #[inline(always)]
 fn end(at: usize) -> [u8; 4] {
     (at as u32).to_le_bytes()
 }
 
-/// Copies a value of few bytes without a call, which would cost more than the copying.
+/// Copies a short value inline, because a `memcpy` call would cost more than the copy.
 #[inline(always)]
 pub(crate) fn copy(to: &mut [u8], from: &[u8]) {
     match from.len() {
         8..=16 => copy_ends::<8>(to, from),
         4..=7 => copy_ends::<4>(to, from),
         2..=3 => copy_ends::<2>(to, from),
-        // Written out: a loop would become the call again.
+        // Written out, because the compiler would turn a loop back into `memcpy`.
         1 => {
             if let ([to], [from]) = (to, from) {
                 *to = *from;
@@ -528,7 +533,7 @@ pub(crate) fn copy(to: &mut [u8], from: &[u8]) {
     }
 }
 
-/// Copies N to 2 N bytes as the first and the last N of them.
+/// Copies between N and 2N bytes as two overlapping N-byte moves.
 #[inline(always)]
 fn copy_ends<const N: usize>(to: &mut [u8], from: &[u8]) {
     let last = to.len() - N;

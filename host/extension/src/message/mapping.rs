@@ -1,29 +1,30 @@
-//! How a filter's fields lie in the batches that it is given.
+//! Mapping from a filter's fields to the columns of a batch.
 
 use std::sync::Arc;
 
 use super::Field;
 
-/// A column of a filter that a batch does not have.
+/// Marks a field that the batch does not have.
 const NONE: u16 = u16::MAX;
 
-/// Where the columns of a filter lie in a batch: found once, kept while batches have the same fields.
+/// The batch column of each filter field. It is computed once and reused while batches have the same fields.
 pub(crate) struct Mapping {
-    /// Held, so that its address cannot come back as another's.
+    /// Retained so that its address, which identifies the field list, cannot be reused.
     batch: Arc<[Field]>,
-    /// For each of the filter's fields, its column in the batch; [`NONE`] if the batch has none.
+    /// The batch column of each filter field, or [`NO_COLUMN`].
     columns: Vec<u16>,
 }
 
 impl Mapping {
-    /// The mapping for a batch, found anew only if its fields are not those of the batch before.
+    /// Returns the mapping for a batch, and recomputes it only if the fields differ from those of the
+    /// previous batch.
     #[inline]
     pub(crate) fn of<'s>(slot: &'s mut Option<Self>, filter: &[Field], batch: &Arc<[Field]>) -> &'s Self {
         match slot {
             Some(mapping) if Arc::ptr_eq(&mapping.batch, batch) => {}
             _ => *slot = Some(Self::new(filter, batch)),
         }
-        slot.as_ref().expect("just set")
+        slot.as_ref().expect("the mapping was just set")
     }
 
     fn new(filter: &[Field], batch: &Arc<[Field]>) -> Self {
@@ -35,7 +36,7 @@ impl Mapping {
         Self { batch: batch.clone(), columns }
     }
 
-    /// For each of the filter's fields, its column in the batch, if the batch has it.
+    /// Returns the batch column of each filter field, if the batch has one.
     #[inline]
     pub(crate) fn columns(&self) -> impl ExactSizeIterator<Item = Option<usize>> + '_ {
         self.columns.iter().map(|column| (*column != NONE).then_some(usize::from(*column)))
@@ -51,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn each_field_of_the_filter_is_found_in_the_batch() {
+    fn maps_filter_fields_to_batch_columns() {
         let found = |filter: &[&str], batch: &[&str]| {
             Mapping::new(&fields(filter), &fields(batch)).columns().collect::<Vec<_>>()
         };

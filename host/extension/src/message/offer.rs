@@ -1,4 +1,4 @@
-//! What a filter may know of the way that a message takes: whose it is, who is offered it, and how often that was.
+//! Delivery context: the subscription, consumer and redelivery count that a filter can read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,21 +8,21 @@ use weir_plugin_api::native::Slot;
 
 use super::{Field, Messages};
 
-/// For whom messages are judged.
+/// The subscription and consumer for which messages are evaluated.
 #[derive(Clone, Copy, Debug)]
 pub struct Offer<'a> {
-    /// The subscription's name; `None` if it is nobody's.
+    /// The subscription name, or `None` if there is no subscription.
     pub subscription: Option<&'a str>,
-    /// What was said of it when it was made, or since.
+    /// The subscription's current properties.
     pub properties: &'a BTreeMap<String, String>,
-    /// The consumer's name, and what it has told of itself; `None` if none is offered them.
+    /// The consumer's name and properties, or `None` if there is no target consumer.
     pub consumer: Option<(&'a str, &'a BTreeMap<String, String>)>,
-    /// How often they were asked for again.
+    /// The number of redelivery requests for the messages.
     pub redelivery_count: u32,
 }
 
 impl<'a> Messages<'a> {
-    /// Offers what some rows, which nobody was offered yet, have in common of this.
+    /// Sets the delivery context fields of `rows`, which must not have been set before.
     pub fn fill_offer(&mut self, rows: Range<usize>, offer: &Offer<'a>) {
         if !self.wanted.of_offer {
             return;

@@ -1,10 +1,11 @@
-//! The view of some stored messages, for all subscriptions that judge them.
+//! Column cache for stored messages, shared by all subscriptions that evaluate them.
 //!
-//! It is shared column by column, so filters need not read the same fields: whoever first wants one looks for it in the
-//! messages, and the others copy its cells in one go. Of messages that are open for all, only properties are kept: other fields lie at
-//! hand there. Of others, all fields but payloads and ordering keys.
+//! Sharing is per column, so filters need not read the same fields. The first reader of a field extracts it
+//! from the messages, and later readers copy the whole column. For messages that are already decoded and
+//! shared, only properties are cached, because the other fields are directly accessible. For other messages,
+//! all fields except payloads and ordering keys are cached.
 //!
-//! Growth: [`SharedView::most_bytes`] each, however many subscriptions there are.
+//! Each view uses at most [`SharedView::max_bytes`], regardless of the number of subscriptions.
 
 use std::cell::LazyCell;
 use std::mem;
@@ -14,40 +15,41 @@ use std::sync::OnceLock;
 use super::column::{Column, Finished};
 use super::{CellKind, Field, Messages};
 
-/// So many fields are kept. Who reads another one looks for all of his own …
+/// Maximum number of cached fields. A reader that needs a further field extracts all its fields itself.
 const COLUMNS: usize = 8;
-/// … as does who reads one whose values are longer than this on average, in bytes.
+/// Maximum average value size of a cached field. A reader of a larger field extracts all its fields itself.
 const CELL_BYTES: usize = 48;
-/// In fewer messages a field is found sooner than a column is made; the columns of more would take the room of other views.
+/// Batch sizes that are cached. For fewer messages, extracting a field is faster than building a column. For
+/// more, the columns would displace other views.
 const ROWS: RangeInclusive<usize> = 32..=2048;
 
-/// Messages that can be viewed.
+/// Messages that can be appended to a view.
 pub trait Rows {
-    /// Appends a row for each, the same each time.
+    /// Appends one row per message. Every call must produce the same rows.
     fn append_to<'a>(&'a self, messages: &mut Messages<'a>);
 }
 
-/// The fields that were looked for in some messages. Once one is there, it is read without a lock.
+/// The fields extracted so far from some messages. A cached field is read without a lock.
 pub struct SharedView {
     rows: usize,
-    /// In the order in which they were first wanted; `None` for one that is too large.
+    /// Columns in order of first use. `None` marks a field that is too large to cache.
     columns: [OnceLock<(Field, Option<Finished>)>; COLUMNS],
 }
 
 impl SharedView {
-    /// Of so many messages, of which nothing is known yet.
+    /// Creates an empty view for `rows` messages.
     pub fn new(rows: usize) -> Self {
         Self { rows, columns: Default::default() }
     }
 
-    /// About the most that it comes to take, if the messages have so many bytes.
+    /// Returns the approximate maximum memory use for messages of `message_bytes` in total.
     pub fn most_bytes(&self, of_messages: usize) -> usize {
         let cells = if ROWS.contains(&self.rows) { self.rows * COLUMNS } else { 0 };
         size_of::<Self>() + cells * size_of::<i64>() + of_messages.min(cells * CELL_BYTES)
     }
 
-    /// Does what [`Rows::append_to`] does, and shares the properties. `rows` are the same each time, and as many as this was
-    /// made for.
+    /// Like [`Rows::append_to`], but shares the property columns. `rows` must be the same on every call and
+    /// have the length given to [`new`](Self::new).
     pub fn append_to<'a>(&'a self, rows: &'a impl Rows, messages: &mut Messages<'a>) {
         let fields =
             messages.wanted.properties.iter().map(|wanted| &messages.fields[usize::from(wanted.column)]);
@@ -55,7 +57,7 @@ impl SharedView {
             return rows.append_to(messages);
         }
         let first = messages.len();
-        // Meanwhile no property is wanted of them.
+        // Hide the properties from `rows` so that it does not extract them.
         let properties = mem::take(&mut messages.wanted.properties);
         if messages.reads_more_than_properties() {
             rows.append_to(messages);
@@ -68,21 +70,21 @@ impl SharedView {
         messages.wanted.properties = properties;
     }
 
-    /// Whether all that so many entries have of these fields is of the kind that is kept.
+    /// Returns whether the entry fields among `fields` are eligible for caching with this number of rows.
     pub fn may_hold(rows: usize, fields: &[Field]) -> bool {
         fit(rows, fields.iter().filter(|field| field.is_in_entry()))
     }
 
-    /// Whether it holds all that entries have of these fields. `rows`, as for [`append_to`](Self::append_to), are asked for
-    /// only if nobody has looked for one of them yet.
+    /// Caches the entry fields among `fields` and returns whether all of them are cached. `rows` is as for
+    /// [`append_to`](Self::append_to) and is called only if a field has not been extracted yet.
     pub fn look_for<'r, R: Rows + 'r>(&self, fields: &[Field], rows: impl FnOnce() -> &'r R) -> bool {
         self.holds(fields.iter().filter(|field| field.is_in_entry()), rows)
     }
 
-    /// As [`append_to`](Self::append_to) without the messages themselves, which are of this topic.
+    /// Like [`append_to`](Self::append_to), but from the cache alone, for messages of `topic`.
     ///
     /// # Panics
-    /// Unless [`look_for`](Self::look_for) has said that it holds the fields of the view.
+    /// Panics unless [`ensure_cached`](Self::ensure_cached) has returned `true` for the fields of `messages`.
     pub fn append_held_to<'a>(&'a self, topic: &'a str, messages: &mut Messages<'a>) {
         let first = messages.append(self.rows);
         let Messages { fields, columns, wanted, .. } = messages;
@@ -93,7 +95,7 @@ impl SharedView {
         messages.fill_text(&Field::Topic, first, topic);
     }
 
-    /// Whether it has the cells of all these. What nobody has looked for is found now, in one pass.
+    /// Returns whether all `fields` are cached, after extracting any new ones in a single pass.
     fn holds<'f, 'r, R: Rows + 'r>(
         &self,
         fields: impl Iterator<Item = &'f Field> + Clone,
@@ -113,16 +115,16 @@ impl SharedView {
         fit(self.rows, fields.clone()) && fields.enumerate().all(has)
     }
 
-    /// Gives a column the cells of its field, from row `first` on.
+    /// Copies the cached cells of a field into `column`, starting at row `first`.
     fn copy<'a>(&'a self, field: &Field, first: usize, column: &mut Column<'a>) {
         let found = self.columns.iter().map_while(OnceLock::get).find(|(of, _)| of == field);
         column.truncate(first);
         column.extend_to(first);
-        column.extend_from(found.and_then(|(_, cells)| cells.as_ref()).expect("it was looked for"));
+        column.extend_from(found.and_then(|(_, cells)| cells.as_ref()).expect("the field is cached"));
     }
 }
 
-/// Whether there may be a column for each of these fields of so many messages.
+/// Returns whether each of `fields` is eligible for a column with this number of rows.
 fn fit<'f>(rows: usize, fields: impl Iterator<Item = &'f Field>) -> bool {
     ROWS.contains(&rows)
         && fields.enumerate().all(|(nth, field)| nth < COLUMNS && field.kind() != CellKind::Bytes)
@@ -140,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// The properties of messages, and how often they were gone through.
+    /// Message properties, and the number of times that they were scanned.
     struct Stored(Vec<BTreeMap<String, String>>, Cell<usize>);
 
     impl Rows for Stored {
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_looked_for_once_unless_they_are_large() {
+    fn fields_are_extracted_once_unless_large() {
         let cases = [Field::Property("a".into()), Field::Key]
             .map(|field| [(field.clone(), CELL_BYTES, 1), (field, CELL_BYTES + 1, 1 + 3)]);
         for (field, length, times) in cases.as_flattened().iter().cloned() {
@@ -194,7 +196,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn each_sees_what_a_view_of_his_own_would_hold(
+        fn shared_view_matches_a_private_view(
             batches in vec(vec(btree_map("[a-e]", "[0-9é]{0,3}", 0..6), 20..70), 1..4),
             readers in vec((vec(field(), 0..5), any::<bool>(), any::<bool>()), 1..9),
         ) {

@@ -1,21 +1,21 @@
 use super::*;
 
-/// How a view is made.
+/// Constructor of a batch view.
 type New = fn(Arc<[Field]>) -> Messages<'static>;
 
-/// Both ways in which a view may hold properties.
+/// Both property layouts of a view.
 const FORMS: [New; 2] = [Messages::new, Messages::for_components];
 
 fn fields(names: &[&str]) -> Arc<[Field]> {
     names.iter().map(|name| Field::Property((*name).into())).collect()
 }
 
-/// What two columns hold after these properties were offered, one by one and at once.
+/// Checks two columns after setting the properties individually and in bulk.
 #[track_caller]
 fn check(offered: &[(&str, &str)], expected: [Option<&str>; 2]) {
     for new in FORMS {
         let mut messages = new(fields(&["region", "priority"])).recycle();
-        // Twice, so that the second row goes by what the first has taught.
+        // Run twice, so that the second pass uses the learned property order.
         for _ in 0..2 {
             let mut row = messages.row();
             for (name, value) in offered {
@@ -36,14 +36,14 @@ fn check(offered: &[(&str, &str)], expected: [Option<&str>; 2]) {
 }
 
 #[test]
-fn what_is_read_is_kept_and_the_rest_is_dropped() {
+fn only_requested_properties_are_retained() {
     check(&[("region", "eu"), ("x", "y"), ("priority", "3")], [Some("eu"), Some("3")]);
     check(&[("priority", ""), ("regiom", "eu")], [None, Some("")]);
     check(&[], [None, None]);
 }
 
 #[test]
-fn one_by_one_the_last_property_of_a_name_stands() {
+fn last_value_of_a_property_wins() {
     for new in FORMS {
         let mut messages = new(fields(&["region"]));
         messages.row();
@@ -56,14 +56,14 @@ fn one_by_one_the_last_property_of_a_name_stands() {
 }
 
 #[test]
-fn a_number_is_read_from_its_text() {
+fn numbers_are_parsed_from_text() {
     let texts = ["0", "7", "42", "-1", "+7", "007", "-0", "9223372036854775807", "-9223372036854775808"];
     let numbers = [0, 7, 42, -1, 7, 7, 0, i64::MAX, i64::MIN];
     let no_numbers = ["", " 1", "1 ", "x", "1x", "+", "-", "1.0", "1e3", "--1", "9223372036854775808", "٣"];
     let expected = numbers.map(Cell::Number).into_iter().chain(no_numbers.map(|_| Cell::Missing));
     let expected: Vec<Cell> = expected.collect();
     let lists: Vec<[(&str, &str); 1]> = texts.iter().chain(&no_numbers).map(|text| [("n", *text)]).collect();
-    // The same property as text, and as a number.
+    // Read the same property as a number and as text.
     let fields: Arc<[Field]> = [Field::Number("n".into()), Field::Property("n".into())].into();
     for new in FORMS {
         let mut messages = new(fields.clone()).recycle();
@@ -81,7 +81,7 @@ fn a_number_is_read_from_its_text() {
 }
 
 #[test]
-fn what_is_offered_again_replaces_what_was_there() {
+fn refilling_replaces_earlier_values() {
     let fields: Arc<[Field]> = ["a", "b"]
         .map(|name| Field::Property(name.into()))
         .into_iter()
@@ -102,12 +102,12 @@ fn what_is_offered_again_replaces_what_was_there() {
 }
 
 #[test]
-fn names_of_one_length_are_told_apart() {
+fn names_of_equal_length_are_distinguished() {
     check(&[("tenant", "a"), ("source", "b"), ("order-id", "c"), ("trace", "d")], [None, None]);
 }
 
 #[test]
-fn a_column_is_filled_from_lists_in_any_order() {
+fn property_order_can_vary_between_rows() {
     // The order changes with every third row.
     let values: Vec<String> = (0..100).map(|n| n.to_string()).collect();
     let list = |n: usize| {
@@ -134,7 +134,7 @@ fn a_column_is_filled_from_lists_in_any_order() {
 }
 
 #[test]
-fn messages_that_are_alike_may_end_anywhere() {
+fn uniform_fast_path_can_end_at_any_row() {
     const DIGITS: &str = "123456789012345678";
     let fields: Arc<[Field]> = [Field::Property("amount".into()), Field::Number("amount".into())].into();
     let others =
@@ -168,7 +168,7 @@ fn messages_that_are_alike_may_end_anywhere() {
 }
 
 #[test]
-fn names_of_each_length_are_told_from_those_that_are_nearly_the_same() {
+fn similar_names_of_every_length_are_distinguished() {
     const LETTERS: &str = "abcdefghijklmnopqrs";
     for (new, length) in FORMS.into_iter().flat_map(|new| (1..LETTERS.len()).map(move |length| (new, length)))
     {
@@ -187,11 +187,11 @@ fn names_of_each_length_are_told_from_those_that_are_nearly_the_same() {
 }
 
 #[test]
-fn what_is_offered_for_more_rows_than_there_are_is_left_out() {
+fn excess_property_lists_are_ignored() {
     let fields: Arc<[Field]> = [Field::Number("n".into())].into();
     for new in FORMS {
         let mut messages = new(fields.clone());
-        // The second time there is room for more.
+        // The second batch has spare capacity.
         for n in [100, 10] {
             messages = messages.recycle();
             messages.append(n);
@@ -203,7 +203,7 @@ fn what_is_offered_for_more_rows_than_there_are_is_left_out() {
 }
 
 #[test]
-fn a_column_is_filled_by_looking_names_up() {
+fn columns_are_filled_by_name_lookup() {
     let fields: Arc<[Field]> = [Field::Property("a".into()), Field::Number("b".into())].into();
     let get = |text: &'static str, name: &str| {
         let mut pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
@@ -223,7 +223,7 @@ fn a_column_is_filled_by_looking_names_up() {
 }
 
 #[test]
-fn any_number_of_properties_may_come_in_any_order() {
+fn any_number_and_order_of_properties_is_supported() {
     for number in 0..12 {
         let names: Vec<String> = (0..number).map(|n| format!("p{n}")).collect();
         for (region, priority) in [(0, number), (number, 0), (number / 2, number / 2)] {
@@ -237,7 +237,7 @@ fn any_number_of_properties_may_come_in_any_order() {
 }
 
 #[test]
-fn fields_of_the_broker_have_their_kinds() {
+fn named_fields_have_their_cell_kinds() {
     let all: Arc<[Field]> = Field::NAMED.map(|(_, field)| field).into();
     let mut messages = Messages::new(all.clone());
     let payload = Bytes::from_static(b"\x00\xff");
@@ -253,11 +253,11 @@ fn fields_of_the_broker_have_their_kinds() {
     let until_event_time = vec![Text("k"), ordering_key, Missing, Missing, Missing, Number(-1)];
     let expected = [until_event_time, vec![Missing; 4], vec![sent]].concat();
     assert_eq!(found, expected);
-    assert!((0..all.len()).all(|column| messages.cell(1, column) == Missing), "an empty row is empty");
+    assert!((0..all.len()).all(|column| messages.cell(1, column) == Missing), "unset cells are missing");
 }
 
 #[test]
-fn a_recycled_batch_is_empty_and_works_as_before() {
+fn recycled_batch_is_empty_and_reusable() {
     let mut messages = Messages::new(fields(&["a"]));
     {
         let value = String::from("gone");

@@ -1,5 +1,5 @@
-//! What is offered of a message, and where it goes: a property is found by its name, where the message before
-//! had it.
+//! Projection of message fields onto the columns of a batch. A property is found by name, starting at its
+//! index in the previous message.
 
 use std::sync::Arc;
 
@@ -8,34 +8,36 @@ use weir_plugin_api::native::Slot;
 use super::column::{Column, Full, Numbers, Texts, extend_while, number_slot, small_number};
 use super::{Field, Properties};
 
-/// From so many messages on it is worth to try whether they are alike.
+/// Minimum number of messages for which the uniform fast path is worth trying.
 const MANY: usize = 8;
 
-/// Where an offered value goes. Kept over the batches of a worker.
+/// The destination column of each field. Reused across a worker's batches.
 pub(super) struct Wanted {
     pub(super) properties: Vec<WantedProperty>,
-    /// The column of each of [`Field::NAMED`].
+    /// The column of each field in [`Field::NAMED`].
     pub(super) named: [Option<u16>; Field::NAMED.len()],
-    /// The columns that have a cell for each row from the start: all but those of properties of messages.
+    /// The columns that always have a cell for every row: all except those of message properties.
     pub(super) whole: Vec<u16>,
-    /// Something else is wanted of messages than their properties and what an offer holds.
+    /// Whether any field is read other than message properties and the delivery context.
     pub(super) reads_more: bool,
-    /// The columns of properties that are not the message's own.
+    /// The columns of subscription and consumer properties.
     others: Vec<(Field, u16)>,
-    /// Something is wanted of what an [`Offer`](super::Offer) holds.
+    /// Whether any field of the [`DeliveryContext`](super::DeliveryContext) is read.
     pub(super) of_offer: bool,
-    /// Bit n: a wanted property has a name of n bytes (63: or more). Most offers end at this test.
+    /// Bit n is set if a requested property name has n bytes (bit 63: 63 or more). This test rules out most
+    /// properties.
     lengths: u64,
 }
 
 pub(super) struct WantedProperty {
     name: Arc<str>,
-    /// The first and the last bytes of its name, as [`ends`] has them.
+    /// The first and last bytes of the name, as returned by [`ends`].
     ends: [u64; 2],
     pub(super) column: u16,
-    /// Its cells are numbers.
+    /// Whether the property is read as a number.
     pub(super) as_number: bool,
-    /// Where it was found last among a message's properties: producers send them in one order.
+    /// The property's index in the last message that had it. Producers usually send properties in a fixed
+    /// order.
     place: usize,
 }
 
@@ -59,7 +61,7 @@ impl Wanted {
                     wanted.reads_more |= !field.is_in_offer();
                 }
                 (other, None) if first => wanted.others.push((other.clone(), column)),
-                // It is filled where it stands first.
+                // A duplicate field is filled only in its first column.
                 _ => {}
             }
         }
@@ -68,7 +70,7 @@ impl Wanted {
         wanted
     }
 
-    /// The column that a field has which is no property of messages, if it is read.
+    /// Returns the column of a field that is not a message property, if it is read.
     pub(super) fn column(&self, field: &Field) -> Option<u16> {
         match field.place() {
             Some(place) => self.named[place],
@@ -76,7 +78,7 @@ impl Wanted {
         }
     }
 
-    /// Whether a property of such a name may be wanted.
+    /// Returns whether a requested property has a name of this length.
     #[inline]
     pub(super) fn may_want(&self, name: &str) -> bool {
         self.lengths & length_bit(name) != 0
@@ -94,7 +96,7 @@ impl WantedProperty {
         &self.name
     }
 
-    /// Appends to its column `n` cells: one for each list of properties, and missing ones where there are fewer.
+    /// Appends `n` cells to the column, one per property list, padded with missing cells.
     #[inline(always)]
     pub(super) fn fill<'a, P: Properties<'a>>(
         &mut self,
@@ -102,7 +104,7 @@ impl WantedProperty {
         n: usize,
         lists: impl Iterator<Item = P> + Clone,
     ) {
-        // How a name is compared, and what is made of a value, is chosen once for all rows.
+        // Choose the name comparison and value conversion once for all rows.
         match self.name.len() {
             9..=16 => self.fill_by::<8, 2, P>(column, n, lists),
             8 => self.fill_by::<8, 1, P>(column, n, lists),
@@ -112,7 +114,8 @@ impl WantedProperty {
         }
     }
 
-    /// Compares a name by so many words of N bytes, the first and the last; by a call, if that is none.
+    /// Compares names by their first and last N-byte word, using `WORDS` words. If `WORDS` is 0, uses a slice
+    /// comparison.
     #[inline(always)]
     fn fill_by<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &mut self,
@@ -135,7 +138,7 @@ impl WantedProperty {
                 self.fill_slots::<N, WORDS, P>(slots, n, lists, number_slot);
             }
             Column::Slots(slots) => {
-                #[expect(clippy::redundant_closure, reason = "by its name it is called, row by row")]
+                #[expect(clippy::redundant_closure, reason = "passing the function directly prevents inlining")]
                 self.fill_slots::<N, WORDS, P>(slots, n, lists, |value| Slot::text(value));
             }
             Column::Texts(texts) => {
@@ -147,8 +150,8 @@ impl WantedProperty {
         }
     }
 
-    /// Appends cells as long as messages are alike, as those of one producer mostly are: the property lies in the same place,
-    /// and is as long. Such a loop calls nothing.
+    /// Appends cells while the property has the same index and length in each message, which is typical for
+    /// one producer. These loops make no function calls.
     #[inline(never)]
     fn fill_alike<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
         &self,
@@ -176,7 +179,7 @@ impl WantedProperty {
         }
     }
 
-    // Each loop is a function of its own, since it needs all registers.
+    // Each loop is a separate function, because it needs all registers.
 
     #[inline(never)]
     fn fill_slots<'a, const N: usize, const WORDS: usize, P: Properties<'a>>(
@@ -225,7 +228,7 @@ impl WantedProperty {
         self.place = place;
     }
 
-    /// Finds its value among a message's properties, looking first where the message before had it.
+    /// Returns a closure that finds the property's value, checking its previous index first.
     #[inline(always)]
     fn finder<'s, 'a: 's, const N: usize, const WORDS: usize, P: Properties<'a> + 's>(
         &'s self,
@@ -241,12 +244,12 @@ impl WantedProperty {
         }
     }
 
-    /// Whether a name is its own, with all that this takes at hand.
+    /// Returns a closure that compares a name with this property's name, capturing everything that it needs.
     #[inline(always)]
     fn comparer<const N: usize, const WORDS: usize>(&self) -> impl Fn(&[u8]) -> bool {
         let (own, own_ends) = (self.name.as_bytes(), self.ends);
-        // Said here, so that it is not checked for each row.
-        assert!(own.len() >= N, "a name has its ends");
+        // Asserting this here removes the check from each row.
+        assert!(own.len() >= N, "the name has at least N bytes");
         move |name| match WORDS {
             0 => *name == *own,
             1 => name.len() == N && ends::<N>(name)[0] == own_ends[0],
@@ -258,14 +261,14 @@ impl WantedProperty {
         }
     }
 
-    /// Where it is among a message's properties.
+    /// Returns the property's index in a message's properties.
     #[cold]
     #[inline(never)]
     fn find<'a>(&self, properties: &impl Properties<'a>) -> Option<usize> {
         (0..properties.count()).find(|nth| properties.name(*nth).is_some_and(|name| self.is_called(name)))
     }
 
-    /// Equality without a call, of names of some lengths: 2 to 3 ns less than `==`.
+    /// Compares names inline for common lengths, which is 2 to 3 ns faster than `==`.
     #[inline(always)]
     pub(super) fn is_called(&self, name: &[u8]) -> bool {
         name.len() == self.name.len()
@@ -277,7 +280,7 @@ impl WantedProperty {
     }
 }
 
-/// The first and the last N bytes of a name; all of it, if it has N to 2 N.
+/// Returns the first and last N bytes of a name. They cover the whole name if it has N to 2N bytes.
 #[inline(always)]
 fn ends<const N: usize>(name: &[u8]) -> [u64; 2] {
     let word = |at: usize| {
@@ -297,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_compare_as_text_does() {
+    fn name_comparison_matches_string_equality() {
         let text = "abcdefghijklmnopqrstuvwxyz";
         for len in 0..=text.len() {
             let wanted = WantedProperty::new(&text[..len].into(), 0, false);

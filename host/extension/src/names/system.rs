@@ -1,4 +1,4 @@
-//! Which topics are a broker's own: they stand in no listing, and no filter judges what lies there.
+//! System topics, which are excluded from listings and never filtered.
 
 use super::TopicName;
 
@@ -15,7 +15,8 @@ const PREFIX: [&str; 2] = [
 const SUFFIX: &str = "__transaction_pending_ack";
 
 impl TopicName {
-    /// Whether it is a system topic, or a partition of one. Other names that begin with `__` are not.
+    /// Returns whether this is a system topic or a partition of one. A `__` prefix alone does not make a
+    /// system topic.
     ///
     /// Source: Pulsar `TopicList.filterSystemTopic`, `SystemTopicNames`.
     #[must_use]
@@ -32,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_topics_are_known_by_name() {
+    fn recognizes_system_topics_by_name() {
         let system = [
             "persistent://a/b/__change_events",
             "persistent://a/b/__transaction_buffer_snapshot_segments",

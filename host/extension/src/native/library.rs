@@ -1,4 +1,4 @@
-//! Opening libraries: once for each digest, in a child first, and for good.
+//! Native library loading. Each digest is probed in a child process, loaded once, and never unloaded.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
@@ -20,43 +20,43 @@ use crate::artifact::OpenError;
 use crate::child::ChildCommand;
 use crate::compiled::private_folder;
 
-/// How long opening a library may take in the child, and how long it may take to make an instance there. Both take
+/// Time limit for loading a library or creating an instance in the child process. Both normally take
 /// milliseconds.
 const OPENING: Duration = Duration::from_secs(10);
 
-/// The folder in which each library gets a path of its own, and what is open.
+/// The loaded libraries, and the directory in which each gets a unique path.
 pub(crate) struct Libraries {
     folder: PathBuf,
     child: ChildCommand,
     most: usize,
     pub(super) patience: Duration,
-    /// Those open, and about to be.
+    /// Number of libraries that are loaded or being loaded.
     opened: AtomicUsize,
-    /// By digest. Grows up to `most`: what is open is never closed, so it is used again.
+    /// Loaded libraries by digest, at most `limit`. They are never unloaded, so they are reused.
     by_digest: Mutex<HashMap<String, Open>>,
-    /// The digests that are being opened: by one thread each, so that none is open twice.
+    /// Digests currently being loaded. Only one thread loads each, so no library is loaded twice.
     opening: Mutex<HashSet<String>>,
-    /// One of them is not any more.
+    /// Signalled when a digest leaves `opening`.
     settled: Condvar,
 }
 
-/// What is open of a digest. Not locked while anything of the library runs.
+/// The load state of a digest. No lock is held while library code runs.
 #[derive(Clone)]
 enum Open {
     Taken(Arc<Extension>),
-    /// It was refused as it was started or described, which may have a reason that passes.
+    /// The library is mapped, but starting or describing it failed. The cause may be transient.
     Refused(Mapped),
 }
 
-/// A library that is mapped, for good.
+/// A permanently mapped library.
 #[derive(Clone)]
 struct Mapped {
     header: &'static LibHeader,
-    /// What it was mapped from.
+    /// The file that it was mapped from.
     file: Arc<Mutex<File>>,
 }
 
-/// A library of ours, open for good: the functions of its root module.
+/// The root module functions of a loaded weir library.
 pub(crate) struct Library {
     pub(super) version: String,
     pub(super) start: extern "C" fn(Host),
@@ -65,19 +65,19 @@ pub(crate) struct Library {
     pub(super) lister: extern "C" fn(RStr<'_>) -> RResult<ListerBox, Failure>,
 }
 
-/// Why a library was not taken.
+/// The reason why a library was rejected.
 #[derive(Debug)]
 pub(crate) struct Refusal {
-    /// For people.
+    /// The message for the user.
     pub(super) sentence: String,
-    /// What abi_stable says of types that differ: a dump of them, tens of kilobytes long.
+    /// The `abi_stable` report on mismatched types, which is tens of kilobytes long.
     pub(super) report: Option<String>,
 }
 
 impl From<Refusal> for OpenError {
     fn from(refusal: Refusal) -> Self {
         if let Some(report) = refusal.report {
-            debug!(report, "types of a native library differ from ours");
+            debug!(report, "the types of a native library do not match the host's");
         }
         Self(refusal.sentence)
     }
@@ -90,11 +90,11 @@ impl From<String> for Refusal {
 }
 
 impl Libraries {
-    /// Opens the folder, making it if need be. At most `most` libraries will be open; `child` is how the
-    /// child is started that tries each.
+    /// Opens the directory, creating it if necessary. At most `limit` libraries are loaded, and `child`
+    /// starts the process that probes each.
     ///
     /// # Errors
-    /// When it cannot be made, or belongs to another user.
+    /// Fails if the directory cannot be created or belongs to another user.
     pub(crate) fn open(folder: &Path, child: ChildCommand, most: usize) -> io::Result<Self> {
         private_folder(folder)?;
         Ok(Self {
@@ -109,22 +109,22 @@ impl Libraries {
         })
     }
 
-    /// How many libraries are open. Each holds about half a megabyte until the process ends.
+    /// Returns the number of loaded libraries. Each uses about half a megabyte until the process exits.
     pub(crate) fn count(&self) -> usize {
         self.opened.load(Ordering::Relaxed)
     }
 
-    /// The most libraries that may be open.
+    /// Returns the maximum number of loaded libraries.
     pub(crate) fn most(&self) -> usize {
         self.most
     }
 
-    /// Opens a library from a copy of its own, or gives back the open one of that digest. `from` is for the
-    /// log.
+    /// Loads a library from a private copy, or returns the loaded library with that digest. `from` is used
+    /// only for logging.
     ///
     /// # Errors
-    /// When it is no library of ours, or of another major version of the contract; when it crashes or hangs
-    /// as it is opened, which ends a child only; when as many are open as may be.
+    /// Fails if the file is not a weir library, has an unsupported major contract version, crashes or hangs
+    /// while the child process loads it, or the library limit is reached.
     pub(crate) fn extension(
         &self,
         bytes: &[u8],
@@ -152,37 +152,37 @@ impl Libraries {
             patience: self.patience,
         });
         let extension = Arc::new(extension);
-        info!(from = %from.display(), contract, libraries = self.count(), "native library opened");
+        info!(from = %from.display(), contract, libraries = self.count(), "native library loaded");
         self.by_digest.lock().insert(sha256.to_owned(), Open::Taken(extension.clone()));
         Ok(extension)
     }
 
-    /// Maps a library that is not, for good, after a child has opened it.
+    /// Probes a library in a child process and then maps it permanently.
     fn map(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Mapped, OpenError> {
         let copy = self.copy(bytes, sha256)?;
-        let file = File::open(&copy.0).map_err(|error| format!("its copy cannot be read: {error}"));
+        let file = File::open(&copy.0).map_err(|error| format!("cannot read the private copy of the library: {error}"));
         let file = Arc::new(Mutex::new(file.map_err(OpenError)?));
-        // Before it counts: one that is refused here was never open.
+        // Probe before counting, because a library that fails here was never loaded into weir.
         rehearsal::in_child(&self.child, &copy.0, self.patience)?;
         let count = self.opened.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < self.most).then_some(open + 1)
         });
         if count.is_err() {
             return Err(OpenError(format!(
-                "{} native libraries are open, the most that weir holds (plugins.max-native-libraries); an \
-                 open library cannot be closed, so a restart is needed to open others",
+                "{} native libraries are loaded, which is the limit (plugins.max-native-libraries); \
+                     libraries cannot be unloaded, so restart weir to load others",
                 self.most
             )));
         }
         header(&copy.0).map(|header| Mapped { header, file }).map_err(|refusal| {
-            // The system did not map it, or abi_stable has closed it again.
+            // The system did not map the library, or `abi_stable` has unloaded it again.
             self.opened.fetch_sub(1, Ordering::Relaxed);
-            debug!(from = %from.display(), "a library was opened in a child and not in weir");
+            debug!(from = %from.display(), "a library loaded in the child process but failed to load in weir");
             refusal.into()
         })
     }
 
-    /// Waits until no other thread opens these bytes.
+    /// Waits until no other thread is loading this digest.
     fn alone<'a>(&'a self, sha256: &'a str) -> Alone<'a> {
         let mut opening = self.opening.lock();
         while !opening.insert(sha256.to_owned()) {
@@ -191,9 +191,9 @@ impl Libraries {
         Alone { libraries: self, sha256 }
     }
 
-    /// Writes a copy. dlopen knows a library by its path, by its inode too, and gives back the first one for
-    /// ever: so each gets a path that this process never used before. The inode is not used again while the
-    /// library is mapped, which is until the end.
+    /// Writes a private copy of a library. `dlopen` identifies a library by path and inode and keeps
+    /// returning the first match, so each copy gets a path that this process has never used. The inode cannot
+    /// be reused while the library is mapped, which is until the process exits.
     pub(super) fn copy(&self, bytes: &[u8], sha256: &str) -> Result<Copy, OpenError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let next = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -206,12 +206,12 @@ impl Libraries {
             .and_then(|mut file| file.write_all(bytes));
         match written {
             Ok(()) => Ok(copy),
-            Err(error) => Err(OpenError(format!("its copy {} cannot be written: {error}", copy.0.display()))),
+            Err(error) => Err(OpenError(format!("cannot write the private copy {}: {error}", copy.0.display()))),
         }
     }
 }
 
-/// The right to open what has this digest.
+/// Exclusive permission to load one digest.
 struct Alone<'a> {
     libraries: &'a Libraries,
     sha256: &'a str,
@@ -224,22 +224,22 @@ impl Drop for Alone<'_> {
     }
 }
 
-/// A library's copy. Dropped, its name goes: an open library needs it no more.
+/// A private copy of a library, unlinked on drop. A loaded library no longer needs its path.
 pub(super) struct Copy(pub(super) PathBuf);
 
 impl Drop for Copy {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
-            warn!(path = %self.0.display(), %error, "copy of a library not removed");
+            warn!(path = %self.0.display(), %error, "failed to remove the private copy of a library");
         }
     }
 }
 
 impl Library {
-    /// Opens a library: runs its constructors and compares its types with ours.
+    /// Loads a library, which runs its constructors, and checks its types against the host's.
     ///
     /// # Errors
-    /// When it is no library of ours, or of another major version of the contract.
+    /// Fails if it is not a weir library or has an unsupported major contract version.
     pub(super) fn open(path: &Path) -> Result<Self, Refusal> {
         let header = header(path)?;
         Self::of(header, header.version_strings().version.to_string())
@@ -248,12 +248,13 @@ impl Library {
     pub(super) fn of(header: &'static LibHeader, version: String) -> Result<Self, Refusal> {
         let (major, minor) = version.split_once('.').unwrap_or((&version, "0"));
         if major != "1" {
-            return Err(format!("it was built for contract {version}, this host speaks 1.x").into());
+            return Err(format!("the library was built for contract version {version}, but this host supports 1.x").into());
         }
         match minor.split('.').next() {
             #[cfg(test)]
             Some(minor) if minor != "0" => super::tests::open_as_next_minor(header, version),
-            // A library of a later minor is taken as the latest that we know: its types only grew.
+            // Load a later minor version as the latest known one, because minor versions only extend the
+            // types.
             _ => Self::of_first_minor(header, version),
         }
     }
@@ -274,25 +275,29 @@ pub(super) fn header(path: &Path) -> Result<&'static LibHeader, Refusal> {
     lib_header_from_path(path).map_err(|error| explain(&error))
 }
 
-/// A sentence about why a library was not taken.
+/// Converts an `abi_stable` error into a short message.
 pub(super) fn explain(error: &LibraryError) -> Refusal {
     let sentence = match error {
-        LibraryError::OpenError { err, .. } => format!("the system cannot load it: {}", first_line(err)),
+        LibraryError::OpenError { err, .. } => format!("the system cannot load the library: {}", first_line(err)),
         LibraryError::GetSymbolError { .. } => {
-            "it is a native library without weir's root module; end its crate with the SDK's export!".into()
+            "the native library does not export weir's root module; add the SDK's export! macro to \
+                 its crate".into()
         }
         LibraryError::IncompatibleVersionNumber { expected_version, actual_version, .. } => {
-            format!("it was built for contract {actual_version}, this host speaks {expected_version}")
+            format!("the library was built for contract version {actual_version}, but this host supports \
+                 {expected_version}")
         }
         LibraryError::InvalidAbiHeader(_) | LibraryError::InvalidCAbi { .. } => {
-            "it was built with another version of abi_stable than this host's; build it with the SDK of this host".into()
+            "the library was built with a different version of abi_stable; rebuild it with this \
+                 host's SDK".into()
         }
         LibraryError::AbiInstability(report) => {
-            let sentence = "its types differ from those of the contract version that it names; build it with the SDK, unchanged (the full report is in the log at level debug)";
+            let sentence = "the library's types do not match the contract version that it declares; rebuild it with \
+                 the unmodified SDK (the full report is logged at debug level)";
             return Refusal { sentence: sentence.into(), report: Some(report.to_string()) };
         }
-        LibraryError::RootModule { err, .. } => format!("its root module was not made: {}", first_line(err)),
-        other => format!("it was not taken: {}", first_line(other)),
+        LibraryError::RootModule { err, .. } => format!("cannot initialize the library's root module: {}", first_line(err)),
+        other => format!("cannot load the library: {}", first_line(other)),
     };
     sentence.into()
 }

@@ -1,4 +1,4 @@
-//! A native library that answers listings, and the sets that it works on.
+//! Topic lister backed by a native library, and the host side of its topic sets.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use super::broke;
 use crate::filter::{Broke, BrokeKind};
 use crate::lister::{ListRequest, TopicLister, TopicSet, Topics};
 
-/// The most sets that one answer may make.
+/// Maximum number of sets in one listing call.
 const MAX_SETS: usize = 10_000;
 
-/// How many names a lister gets at once, whatever it asks: one that wants all of them asks again.
+/// Maximum number of names per call, whatever the lister requests. A lister that needs more calls again.
 const NAMES_AT_ONCE: u32 = 4096;
 
-/// The handle that stands for no set: the next use of it is an error.
+/// An invalid handle. Using it is an error.
 const NO_SET: u32 = u32::MAX;
 
 pub(super) struct NativeLister {
     lister: ListerBox,
-    /// After a panic its state is in pieces.
+    /// Set after a panic, which may have left the instance in an inconsistent state.
     broken: Option<Broke>,
 }
 
@@ -36,19 +36,19 @@ impl NativeLister {
 impl TopicLister for NativeLister {
     fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke> {
         if let Some(Broke { kind, reason }) = &self.broken {
-            let reason = format!("this instance broke before and must be thrown away: {reason}");
+            let reason = format!("this instance failed earlier and must be discarded: {reason}");
             return Err(Broke { kind: *kind, reason });
         }
         let request = serde_json::to_string(request).map_err(|error| Broke {
             kind: BrokeKind::Error,
-            reason: format!("the request cannot be written: {error}"),
+            reason: format!("cannot serialize the listing request: {error}"),
         })?;
         let sets = Sets { topics: topics.clone(), made: RefCell::default() };
         let borrowed = TopicSets_TO::from_ptr(&sets, TD_Opaque);
         match self.lister.answer(request.as_str().into(), borrowed) {
             ROk(handle) => sets.get(handle).map_err(|error| Broke {
                 kind: BrokeKind::BadAnswer,
-                reason: format!("it answered with no set: {error}"),
+                reason: format!("the lister returned an invalid topic set: {error}"),
             }),
             RErr(failure) => {
                 let panicked = matches!(failure, Failure::Panic(_));
@@ -60,7 +60,7 @@ impl TopicLister for NativeLister {
     }
 }
 
-/// The sets of one answer, by their handles.
+/// The sets of one listing call, indexed by handle.
 struct Sets {
     topics: Arc<dyn Topics>,
     made: RefCell<Vec<Option<TopicSet>>>,
@@ -70,15 +70,15 @@ impl Sets {
     fn get(&self, handle: u32) -> Result<TopicSet, RString> {
         let made = self.made.borrow();
         let set = made.get(handle as usize).cloned().flatten();
-        set.ok_or_else(|| format!("there is no topic set {handle}, or more than {MAX_SETS} were made").into())
+        set.ok_or_else(|| format!("topic set {handle} does not exist, or the limit of {MAX_SETS} sets was exceeded").into())
     }
 
     fn push(&self, set: TopicSet) -> Result<u32, RString> {
         let mut made = self.made.borrow_mut();
-        // Forgotten ones at the end make room: an author's temporary sets are forgotten in that order.
+        // Reuse released slots at the end, because temporary sets are usually released in stack order.
         while made.pop_if(|last| last.is_none()).is_some() {}
         if made.len() >= MAX_SETS {
-            return Err(format!("more than {MAX_SETS} topic sets are held").into());
+            return Err(format!("the lister holds more than {MAX_SETS} topic sets").into());
         }
         made.push(Some(set));
         Ok(u32::try_from(made.len() - 1).unwrap_or(NO_SET))

@@ -1,8 +1,8 @@
-//! A library's first opening, in a child of weir: its constructors and its initialiser run whatever it is,
-//! and may crash, hang or end the process. Then that was a child.
+//! Probing of native libraries in a child process. A library's constructors and initializer run
+//! unconditionally and can crash, hang or exit, which then affects only the child.
 //!
-//! Whether it takes a configuration is found out there, too. In weir itself an instance is made for the first batch
-//! alone, on a thread that is watched.
+//! Each configuration is also tested in a child. weir itself creates an instance only for the first batch, on
+//! a thread that a watchdog monitors.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -25,14 +25,14 @@ use crate::filter::{Broke, BrokeKind};
 use crate::frame;
 use crate::message::Field;
 
-/// The most that a library may print in the child before what it is refused for is not found any more.
+/// Maximum output retained from the child. If a library prints more than this, the reply is lost.
 const MAX_OUTPUT: u64 = 1 << 20;
 
-/// The child's part: opens the library whose path stands on standard input, starts it, asks it what it is,
-/// and says how that went.
+/// Runs in the child: loads the library whose path is on standard input, starts it, reads its description and
+/// reports the result.
 ///
 /// # Errors
-/// When it cannot be asked or answered.
+/// Fails if the input cannot be read or the reply cannot be written.
 pub(crate) fn rehearse() -> Result<(), String> {
     let path = told()?;
     let answer = match open(&path) {
@@ -42,36 +42,36 @@ pub(crate) fn rehearse() -> Result<(), String> {
     end_with(Task::Library, &answer)
 }
 
-/// The child's part: opens the library whose path stands on standard input, makes an instance with the configuration
-/// that stands behind it, and says what that reads.
+/// Runs in the child: reads a library path and a configuration from standard input, creates an instance and
+/// reports the fields that it reads.
 ///
 /// # Errors
-/// When it cannot be asked or answered.
+/// Fails if the input cannot be read or the reply cannot be written.
 pub(crate) fn rehearse_configuration() -> Result<(), String> {
     let told = told()?;
     let mut parts = told.splitn(2, |byte| *byte == 0);
     let (path, config) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    let config = str::from_utf8(config).map_err(|error| format!("no configuration: {error}"))?;
+    let config = str::from_utf8(config).map_err(|error| format!("the configuration is not valid UTF-8: {error}"))?;
     let answer = match open(path) {
         Ok(extension) => match extension.reads(config) {
             Ok(reads) => format!("{READS}\0{reads}"),
             Err(Broke { kind, reason }) => format!("{kind}\0{reason}"),
         },
         Err(Refusal { sentence, .. }) => {
-            format!("{}\0it cannot be opened again: {sentence}", BrokeKind::Panic)
+            format!("{}\0cannot reload the library: {sentence}", BrokeKind::Panic)
         }
     };
     end_with(Task::Configuration, &answer)
 }
 
-/// What is answered in place of how it broke, if it did not.
+/// The reply tag for success, sent in place of a failure kind.
 const READS: &str = "reads";
 
 fn told() -> Result<Vec<u8>, String> {
     child::limit_self(&[(Resource::Core, 0)])?;
-    let mut told = Vec::new();
-    io::stdin().lock().read_to_end(&mut told).map_err(|error| format!("no path: {error}"))?;
-    Ok(told)
+    let mut input = Vec::new();
+    io::stdin().lock().read_to_end(&mut input).map_err(|error| format!("cannot read the library path: {error}"))?;
+    Ok(input)
 }
 
 fn open(path: &[u8]) -> Result<Extension, Refusal> {
@@ -81,30 +81,30 @@ fn open(path: &[u8]) -> Result<Extension, Refusal> {
 
 fn end_with(task: Task, answer: &str) -> Result<(), String> {
     child::answer(task, answer.as_bytes())?;
-    // Nothing more of the library is to run: what it does at a process's end is not what was asked.
-    kill_process(getpid(), Signal::KILL).map_err(|error| format!("the child cannot end: {error}"))
+    // Kill the process so that the library's exit handlers do not run.
+    kill_process(getpid(), Signal::KILL).map_err(|error| format!("cannot terminate the child process: {error}"))
 }
 
-/// What children need who are given a library's configurations first.
+/// Tests a library's configurations in child processes.
 #[derive(Clone)]
 pub(super) struct Rehearsals {
     pub(super) command: ChildCommand,
-    /// Where each child's copy lies while it runs.
+    /// Directory for each child's temporary copy of the library.
     pub(super) folder: PathBuf,
-    /// The library's own file, which has no name any more. Locked while it is copied.
+    /// The unlinked library file. Locked while it is copied.
     pub(super) file: Arc<Mutex<File>>,
     pub(super) patience: Duration,
 }
 
 impl Rehearsals {
-    /// The fields that an instance with this configuration reads.
+    /// Returns the fields that an instance with `config` reads.
     ///
     /// # Errors
-    /// When the library refuses it, breaks, or does not come back in time; or no child can be run.
+    /// Fails if the library rejects the configuration, fails or times out, or the child cannot be started.
     pub(super) fn configure(&self, class: &ClassName, config: &str) -> Result<Vec<Field>, Broke> {
         let not_run = |error: io::Error| Broke {
             kind: BrokeKind::Panic,
-            reason: format!("the child that is to be given it first cannot be run: {error}"),
+            reason: format!("cannot run the child process that tests the configuration: {error}"),
         };
         let copy = self.copy().map_err(not_run)?;
         let input = [copy.as_os_str().as_bytes(), b"\0", config.as_bytes()].concat();
@@ -127,10 +127,10 @@ impl Rehearsals {
             None => {
                 let kind = if ended.by == End::Clock { BrokeKind::Deadline } else { BrokeKind::Panic };
                 let what = What {
-                    doing: format!("making an instance of {class}"),
-                    when: "as an instance was made",
-                    hint: "its constructor waits or loops; let it do what takes long on a thread of its own, or \
-                           give it another configuration",
+                    doing: format!("creating an instance of {class}"),
+                    when: "while creating an instance",
+                    hint: "its constructor blocks or loops; move slow work to a separate thread, or use a \
+                         different configuration",
                 };
                 Err(Broke { kind, reason: died(&ended, self.patience, &what) })
             }
@@ -146,10 +146,10 @@ impl Rehearsals {
     }
 }
 
-/// Has a child open the library.
+/// Loads the library in a child process.
 ///
 /// # Errors
-/// When it is refused, or the child ended otherwise.
+/// Fails if the library is rejected or the child ends without a reply.
 pub(super) fn in_child(command: &ChildCommand, path: &Path, patience: Duration) -> Result<(), Refusal> {
     let input = path.as_os_str().as_bytes();
     let errand = Errand {
@@ -161,7 +161,7 @@ pub(super) fn in_child(command: &ChildCommand, path: &Path, patience: Duration) 
         max_output: MAX_OUTPUT,
     };
     let ended = child::run(command, &errand, &Ender::default())
-        .map_err(|error| format!("the child that is to open it first cannot be run: {error}"))?;
+        .map_err(|error| format!("cannot run the child process that probes the library: {error}"))?;
     match frame::content(Task::Library.as_str(), &ended.output) {
         Some([]) => Ok(()),
         Some(refusal) => {
@@ -172,55 +172,56 @@ pub(super) fn in_child(command: &ChildCommand, path: &Path, patience: Duration) 
         }
         None => {
             let what = What {
-                doing: "opening it".to_owned(),
-                when: "as it was opened",
-                hint: "an initialiser of it waits or loops",
+                doing: "loading the library".to_owned(),
+                when: "while loading",
+                hint: "one of its initializers blocks or loops",
             };
             Err(died(&ended, patience, &what).into())
         }
     }
 }
 
-/// What a child was at, for sentences.
+/// Phrases that describe a child's task in error messages.
 struct What {
     doing: String,
     when: &'static str,
-    /// Why it may not come to an end.
+    /// The likely cause of a timeout.
     hint: &'static str,
 }
 
-/// Part of every message about a library that ended its child process, and of no other.
-const CRASH_MARK: &str = "; that was a child of weir";
+/// Part of every message about a library that terminated its child process, and of no other message.
+const CRASH_MARK: &str = "; only a child process of weir was affected";
 
-/// Whether an error message reports that a library crashed or ended its child process.
+/// Returns whether an error message reports that a library crashed or exited its child process.
 pub(crate) fn is_crash(message: &str) -> bool {
     message.contains(CRASH_MARK)
 }
 
-/// What a child's end without an answer means.
+/// Describes a child that ended without a reply.
 fn died(ended: &Ended, patience: Duration, What { doing, when, hint }: &What) -> String {
     let said = match sentence(&ended.complaint) {
         said if said.is_empty() => String::new(),
-        said => format!("; it said: {said}"),
+        said => format!("; stderr: {said}"),
     };
     match (ended.by, signal_of(ended.status), ended.status.code()) {
         (End::Clock | End::Starved, ..) => {
-            format!("{doing} did not end within {patience:?}: {hint}{said}")
+            format!("{doing} did not finish within {patience:?}: {hint}{said}")
         }
-        (End::Ender, ..) => format!("{doing} was given up, as weir is stopping"),
+        (End::Ender, ..) => format!("{doing} was cancelled because weir is shutting down"),
         (End::Itself, Some(signal), _) if ended.status.signal() == Some(Signal::KILL.as_raw()) => {
             format!(
-                "the child process was killed {when}, with {signal}; the system may be out of memory{said}"
+                "the child process was killed {when}, with {signal}; the system may be out of \
+                     memory{said}"
             )
         }
         (End::Itself, Some(signal), _) => {
-            format!("it crashed {when}, with {signal}{CRASH_MARK}{said}")
+            format!("the library crashed {when}, with {signal}{CRASH_MARK}{said}")
         }
         (End::Itself, None, Some(code)) if code == i32::from(REFUSED) && !said.is_empty() => {
-            format!("a child of weir could not open it{said}")
+            format!("the child process could not load the library{said}")
         }
         (End::Itself, None, code) => format!(
-            "it ended the process {when}, with exit code {}{CRASH_MARK}{said}",
+            "the library exited the process {when}, with exit code {}{CRASH_MARK}{said}",
             code.unwrap_or_default()
         ),
     }

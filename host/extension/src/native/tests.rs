@@ -9,10 +9,10 @@ use super::*;
 use crate::child::tests::{shell, this_program};
 use crate::testing::{Bench, filter, guest, judge};
 
-/// What a host of the next minor does with a library of that minor.
+/// Loads a library of the next minor version as a host of that version would.
 pub(super) fn open_as_next_minor(header: &'static LibHeader, version: String) -> Result<Library, Refusal> {
     let root: v1_1::RootRef = header.init_root_module().map_err(|error| explain(&error))?;
-    let authors = root.authors().ok_or_else(|| "it names no authors".to_owned())?;
+    let authors = root.authors().ok_or_else(|| "the library declares no authors".to_owned())?;
     assert!(!authors().is_empty());
     Ok(Library {
         version,
@@ -24,7 +24,7 @@ pub(super) fn open_as_next_minor(header: &'static LibHeader, version: String) ->
 }
 
 #[test]
-fn words_are_read() {
+fn decodes_verdict_words() {
     let mut verdicts = Vec::new();
     read(&[0, 1, 2 | 1500 << 32, 3], &mut verdicts).unwrap();
     let later = Verdict::Reschedule(Delay::from_millis(1500));
@@ -33,7 +33,7 @@ fn words_are_read() {
     assert_eq!(verdicts.len(), 4);
 }
 
-/// Tells the guest to do each of these, a message each; in one call.
+/// Evaluates one batch with a message for each command to the misbehaving guest.
 fn told(loaded: &dyn Loaded, what: &[&str]) -> Result<Vec<Verdict>, Broke> {
     let (mut filter, fields) = filter(loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
@@ -44,7 +44,7 @@ fn told(loaded: &dyn Loaded, what: &[&str]) -> Result<Vec<Verdict>, Broke> {
 }
 
 #[test]
-fn panics_are_survived_and_end_the_instance() {
+fn panic_is_caught_and_poisons_the_instance() {
     let bench = Bench::new();
     let loaded = bench.native(&guest("misbehaving.so")).unwrap();
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
@@ -56,16 +56,16 @@ fn panics_are_survived_and_end_the_instance() {
     assert_eq!(broke.kind, BrokeKind::Panic);
     assert!(broke.reason.contains("told to panic") && !broke.reason.contains('\n'), "{broke}");
     let broke = filter.judge(&messages, &[1], &mut verdicts).unwrap_err();
-    assert!(broke.reason.contains("must be thrown away"), "{broke}");
+    assert!(broke.reason.contains("must be discarded"), "{broke}");
     assert!(verdicts.is_empty());
     assert_eq!(told(&*loaded, &["panic-with-a-value"]).unwrap_err().kind, BrokeKind::Panic);
-    // A thread of the library's own ends alone.
+    // A panic in the library's own thread ends only that thread.
     assert_eq!(told(&*loaded, &["panic-elsewhere", "reject"]).unwrap(), [Verdict::Accept, Verdict::Reject]);
     assert_eq!(told(&*loaded, &["error", "accept"]).unwrap(), [Verdict::Broke, Verdict::Accept]);
 }
 
 #[test]
-fn panics_in_construction_and_drop_are_survived() {
+fn panics_in_constructor_and_drop_are_caught() {
     let bench = Bench::new();
     let loaded = bench.native(&guest("misbehaving.so")).unwrap();
     assert_eq!(loaded.configure(r#"{"new":"panic"}"#).unwrap_err().kind, BrokeKind::Panic);
@@ -73,9 +73,9 @@ fn panics_in_construction_and_drop_are_survived() {
     loaded.configure(r#"{"panic_in_drop":true}"#).unwrap();
 }
 
-/// Weir itself makes an instance for a batch alone, on a thread that is watched.
+/// weir itself creates an instance only for a batch, on a thread that a watchdog monitors.
 #[test]
-fn what_happens_as_an_instance_is_made_happens_to_a_child() {
+fn constructor_failures_affect_only_the_child_process() {
     let bench = Bench::new();
     let libraries = Libraries::open(&bench.folder.path().join("native"), this_program(), 1).unwrap();
     let extension = libraries.extension(&guest("misbehaving.so"), "told", "told.so".as_ref()).unwrap();
@@ -83,14 +83,14 @@ fn what_happens_as_an_instance_is_made_happens_to_a_child() {
     assert_eq!(reads.first(), Some(&Field::Property("do".into())));
     let long = std::time::Duration::from_secs(60);
     for (new, patience, kind, because) in [
-        ("abort", long, BrokeKind::Panic, "it crashed as an instance was made, with signal 6 (SIGABRT)"),
+        ("abort", long, BrokeKind::Panic, "the library crashed while creating an instance, with signal 6 (SIGABRT)"),
         (
             "wait",
             long / 200,
             BrokeKind::Deadline,
-            "making an instance of demo.Misbehaving did not end within 300ms",
+            "creating an instance of demo.Misbehaving did not finish within 300ms",
         ),
-        ("loop", long / 200, BrokeKind::Deadline, "its constructor waits or loops"),
+        ("loop", long / 200, BrokeKind::Deadline, "its constructor blocks or loops"),
         ("error", long, BrokeKind::Error, "told to refuse its configuration"),
     ] {
         let rehearsals = Rehearsals { patience, ..extension.rehearsals.clone().unwrap() };
@@ -106,10 +106,10 @@ fn what_happens_as_an_instance_is_made_happens_to_a_child() {
     );
 }
 
-/// dlopen gives back the library that it first opened by a path: version after version of one file
+/// `dlopen` returns the first library loaded from a path, so without private copies every version of a file
 /// would be the first one.
 #[test]
-fn versions_of_one_file_are_libraries_of_their_own() {
+fn versions_of_one_file_load_as_separate_libraries() {
     let bench = Bench::new();
     let verdict = |file: &str| {
         let loaded = bench.native(&guest(file)).unwrap();
@@ -123,12 +123,12 @@ fn versions_of_one_file_are_libraries_of_their_own() {
         ["even.so", "odd.so", "even.so"].map(verdict),
         [Verdict::Accept, Verdict::Reject, Verdict::Accept]
     );
-    assert_eq!(bench.loader.figures().libraries, 2, "what is open is used again");
+    assert_eq!(bench.loader.figures().libraries, 2, "a loaded library is reused");
     let left = fs::read_dir(bench.folder.path().join("extensions/native")).unwrap().count();
     assert_eq!(left, 0, "copies are not left behind");
 }
 
-/// The header of a library that is opened past the child.
+/// Loads a library's header without probing it in a child process.
 fn opened(folder: &Path, file: &str) -> &'static LibHeader {
     let path = folder.join(file);
     fs::write(&path, guest(file)).unwrap();
@@ -136,7 +136,7 @@ fn opened(folder: &Path, file: &str) -> &'static LibHeader {
 }
 
 #[test]
-fn libraries_of_both_minors_are_taken_by_hosts_of_both() {
+fn hosts_and_libraries_of_both_minors_are_compatible() {
     let bench = Bench::new();
     let next = opened(bench.folder.path(), "next-minor.so");
     let first = opened(bench.folder.path(), "even.so");
@@ -148,7 +148,8 @@ fn libraries_of_both_minors_are_taken_by_hosts_of_both() {
         assert_eq!(loaded.description().contract, "1.1");
         assert_eq!(told(&loaded, &["accept", "reject"]).unwrap(), [Verdict::Accept, Verdict::Reject]);
     }
-    // A newer host opens an older library as what it is: as its own minor it would be refused.
+    // A newer host must load an older library as its declared version, because it would not pass as the newer
+    // one.
     assert!(open_as_next_minor(first, "1.0.0".into()).is_err());
     let a_newer_host_takes_an_older = Library::of(first, "1.0.0".into()).unwrap();
     let loaded = Extension::open(a_newer_host_takes_an_older).unwrap();
@@ -160,21 +161,21 @@ fn libraries_of_both_minors_are_taken_by_hosts_of_both() {
 }
 
 #[test]
-fn a_library_of_others_is_refused_with_a_sentence() {
+fn non_weir_library_is_rejected() {
     let bench = Bench::new();
-    // A shared library that this program has open anyway.
+    // Use a shared library that this process has already loaded.
     let maps = fs::read_to_string("/proc/self/maps").unwrap();
     let path =
         maps.lines().filter_map(|line| line.split_whitespace().last()).find(|path| path.contains("libgcc_s"));
-    let bytes = fs::read(path.expect("programs in Rust use libgcc_s to unwind")).unwrap();
+    let bytes = fs::read(path.expect("Rust programs link libgcc_s for unwinding")).unwrap();
     let error = bench.native(&bytes).err().unwrap().to_string();
-    assert!(error.contains("without weir's root module"), "{error}");
+    assert!(error.contains("does not export weir's root module"), "{error}");
     let error = bench.native(&guest("even.wasm")).err().unwrap().to_string();
     assert!(error.contains("component, not a native library"), "{error}");
     assert_eq!(bench.loader.figures().libraries, 0);
 }
 
-/// A guest in which some bytes are others, wherever they stand.
+/// Returns a guest with every occurrence of `from` overwritten by `to`.
 fn patched(file: &str, from: &[u8], to: &[u8]) -> Vec<u8> {
     let mut library = guest(file);
     let places: Vec<usize> = (0..library.len()).filter(|at| library[*at..].starts_with(from)).collect();
@@ -184,21 +185,21 @@ fn patched(file: &str, from: &[u8], to: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_library_of_another_contract_or_another_abi_stable_is_refused_with_a_sentence() {
+fn incompatible_contract_or_abi_stable_version_is_rejected() {
     let bench = Bench::new();
     for (library, because) in [
-        (patched("next-minor.so", b"1.1.0", b"2.1.0"), "built for contract 2.1.0, this host speaks 1.x"),
-        (patched("even.so", b"abi stable library for Rust", b"ABI"), "another version of abi_stable"),
+        (patched("next-minor.so", b"1.1.0", b"2.1.0"), "built for contract version 2.1.0, but this host supports 1.x"),
+        (patched("even.so", b"abi stable library for Rust", b"ABI"), "different version of abi_stable"),
     ] {
         let error = bench.native(&library).err().expect(because).to_string();
         assert!(error.contains(because), "{error}");
     }
-    assert_eq!(bench.loader.figures().libraries, 0, "only a child has opened them");
+    assert_eq!(bench.loader.figures().libraries, 0, "only the child process loaded them");
 }
 
-/// A contract that has the name and version of ours, and other types.
+/// A contract with weir's name and version but different types.
 mod impostor {
-    #![expect(dead_code, reason = "it is never opened, so nobody calls what it would have")]
+    #![expect(dead_code, reason = "the module is never loaded, so its functions are never called")]
 
     use abi_stable::StableAbi;
     use abi_stable::library::RootModule;
@@ -224,22 +225,22 @@ mod impostor {
     }
 }
 
-/// abi_stable's own report is a dump of types, tens of kilobytes long.
+/// The `abi_stable` report is a type dump that is tens of kilobytes long.
 #[test]
-fn types_that_differ_are_told_in_a_sentence() {
+fn type_mismatch_has_a_short_message() {
     let bench = Bench::new();
     let error = opened(bench.folder.path(), "even.so").init_root_module::<impostor::RootRef>().err().unwrap();
-    assert!(error.to_string().lines().count() > 10, "what would be shown otherwise: {error}");
+    assert!(error.to_string().lines().count() > 10, "the raw error should be long: {error}");
     let Refusal { sentence, report } = explain(&error);
-    assert!(report.is_some(), "it is kept for the log");
+    assert!(report.is_some(), "the report is retained for the log");
     assert!(
-        sentence.contains("its types differ from those of the contract version that it names"),
+        sentence.contains("the library's types do not match the contract version that it declares"),
         "{sentence}"
     );
     assert!(sentence.len() < 300 && !sentence.contains('\n'), "{sentence}");
 }
 
-/// A library whose constructor does this, written in C.
+/// Builds a C library whose constructor runs `body`.
 fn with_constructor(folder: &Path, name: &str, does: &str) -> Vec<u8> {
     let source = folder.join(format!("{name}.c"));
     let library = folder.join(format!("{name}.so"));
@@ -248,7 +249,7 @@ fn with_constructor(folder: &Path, name: &str, does: &str) -> Vec<u8> {
          __attribute__((constructor)) static void constructor(void) {{ {does} }}\n"
     );
     fs::write(&source, text).unwrap();
-    // The compiler that Rust links with.
+    // Use the compiler that Rust links with.
     let mut cc = std::process::Command::new("cc");
     let built = cc.args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
     let built = built.expect("Rust links with cc");
@@ -257,24 +258,24 @@ fn with_constructor(folder: &Path, name: &str, does: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_happens_as_a_library_is_opened_happens_to_a_child() {
+fn load_failures_affect_only_the_child_process() {
     let bench = Bench::new();
     let folder = bench.folder.path().join("native");
     let mut libraries = Libraries::open(&folder, this_program(), 10).unwrap();
     let cases = [
-        ("crashes", "*(volatile int *)0 = 1;", "crashed as it was opened, with signal 11 (SIGSEGV)"),
+        ("crashes", "*(volatile int *)0 = 1;", "crashed while loading, with signal 11 (SIGSEGV)"),
         (
             "aborts",
             "fputs(\"no\\nhope\", stderr); abort();",
-            "with signal 6 (SIGABRT); that was a child of weir; it said: no hope",
+            "with signal 6 (SIGABRT); only a child process of weir was affected; stderr: no hope",
         ),
-        ("exits", "exit(0);", "ended the process as it was opened, with exit code 0"),
-        ("exits-with-3", "_exit(3);", "ended the process as it was opened, with exit code 3"),
-        ("hangs", "for (;;) pause();", "did not end within 300ms: an initialiser of it waits or loops"),
-        ("loops", "for (volatile int n = 0;; n++) {}", "did not end within 300ms"),
-        // It has what weir reads open.
-        ("forks", "if (fork() == 0) for (;;) pause();", "without weir's root module"),
-        ("prints", "puts(\"weir-frame1\"); fflush(stdout); sleep(0);", "without weir's root module"),
+        ("exits", "exit(0);", "exited the process while loading, with exit code 0"),
+        ("exits-with-3", "_exit(3);", "exited the process while loading, with exit code 3"),
+        ("hangs", "for (;;) pause();", "did not finish within 300ms: one of its initializers blocks or loops"),
+        ("loops", "for (volatile int n = 0;; n++) {}", "did not finish within 300ms"),
+        // The forked process holds the output pipe open.
+        ("forks", "if (fork() == 0) for (;;) pause();", "does not export weir's root module"),
+        ("prints", "puts(\"weir-frame1\"); fflush(stdout); sleep(0);", "does not export weir's root module"),
     ];
     for (name, does, because) in cases {
         let patient = if because.contains("300ms") { 300 } else { 60_000 };
@@ -284,15 +285,15 @@ fn what_happens_as_a_library_is_opened_happens_to_a_child() {
         assert!(error.contains(because), "{name}: {error}");
         assert!(error.len() < 600 && !error.contains('\n'), "{name}: {error}");
     }
-    assert_eq!(libraries.count(), 0, "weir itself has opened none of them");
+    assert_eq!(libraries.count(), 0, "weir itself loaded none of them");
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 0, "copies are not left behind");
-    // The next good one is taken as if nothing had been.
+    // A valid library still loads afterwards.
     let even = libraries.extension(&guest("even.so"), "even", "even.so".as_ref()).unwrap();
     assert_eq!(even.description().class.as_str(), "demo.Swap");
 }
 
 #[test]
-fn only_so_many_libraries_are_held_open() {
+fn number_of_loaded_libraries_is_limited() {
     let bench = Bench::new();
     let libraries = Libraries::open(&bench.folder.path().join("native"), this_program(), 2).unwrap();
     let open = |file: &str| libraries.extension(&guest(file), file, file.as_ref()).map(|_| ());
@@ -300,16 +301,16 @@ fn only_so_many_libraries_are_held_open() {
     open("odd.so").unwrap();
     let error = open("misbehaving.so").unwrap_err().to_string();
     assert!(
-        error.contains("2 native libraries are open") && error.contains("plugins.max-native-libraries"),
+        error.contains("2 native libraries are loaded") && error.contains("plugins.max-native-libraries"),
         "{error}"
     );
-    // What is open may be used again.
+    // An already loaded library can still be reused.
     open("even.so").unwrap();
     assert_eq!((libraries.count(), libraries.most()), (2, 2));
 }
 
 #[test]
-fn a_library_that_two_threads_bring_at_once_is_opened_once() {
+fn concurrent_loads_of_one_library_load_it_once() {
     let bench = Bench::new();
     let libraries = Libraries::open(&bench.folder.path().join("native"), this_program(), 1).unwrap();
     let both = std::sync::Barrier::new(2);
@@ -324,9 +325,9 @@ fn a_library_that_two_threads_bring_at_once_is_opened_once() {
     assert_eq!(libraries.count(), 1);
 }
 
-/// Here the child says yes to everything.
+/// The fake child process in this test approves every library.
 #[test]
-fn what_was_not_mapped_takes_no_place() {
+fn unmapped_library_does_not_count_towards_the_limit() {
     let bench = Bench::new();
     let yes = bench.folder.path().join("yes");
     fs::write(&yes, crate::frame::header("library", b"")).unwrap();
@@ -334,7 +335,7 @@ fn what_was_not_mapped_takes_no_place() {
     let libraries = Libraries::open(&bench.folder.path().join("native"), child, 1).unwrap();
     let foreign = with_constructor(bench.folder.path(), "foreign", "");
     for (bytes, because) in
-        [(&b"no library"[..], "the system cannot load it"), (&foreign, "without weir's root module")]
+        [(&b"no library"[..], "the system cannot load the library"), (&foreign, "does not export weir's root module")]
     {
         let error = libraries.extension(bytes, "foreign", "foreign.so".as_ref()).err().unwrap().to_string();
         assert!(error.contains(because), "{error}");

@@ -1,4 +1,4 @@
-//! What the calls on a thread are about: a line that an extension writes meanwhile can name it.
+//! Thread-local log context, which is attached to the lines that extensions write on that thread.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -10,18 +10,18 @@ thread_local! {
     static NOW: RefCell<Option<About>> = const { RefCell::new(None) };
 }
 
-/// What calls into extensions are about, in the caller's words. Clones share the text.
+/// A caller-supplied description of the current extension calls. Clones share the text.
 #[derive(Clone, Debug)]
 pub struct About(Arc<str>);
 
 impl About {
-    /// One line; control characters are escaped.
+    /// Creates a context from one line of text. Control characters are escaped.
     pub fn new(text: &str) -> Self {
         Self(one_line(text).into())
     }
 
-    /// From here on the calls on this thread are about this, until another begins. For threads that do nothing
-    /// but call extensions: so that it costs a comparison a batch, nothing ends it.
+    /// Makes this the thread's context until another one replaces it. Intended for threads that only call
+    /// extensions: it is never cleared, so it costs one comparison per batch.
     pub fn begin(&self) {
         NOW.with_borrow_mut(|now| {
             if !now.as_ref().is_some_and(|now| Arc::ptr_eq(&now.0, &self.0)) {
@@ -30,7 +30,7 @@ impl About {
         });
     }
 
-    /// What the calls on this thread are about, if somebody has said so.
+    /// Returns the thread's context, if one was set.
     pub fn now() -> Option<Arc<str>> {
         NOW.with_borrow(|now| now.as_ref().map(|about| Arc::clone(&about.0)))
     }

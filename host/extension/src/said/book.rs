@@ -1,7 +1,7 @@
-//! The book of lines: how many a class may write in a second, and the last ones of each.
+//! Guest log buffer, which rate-limits each class and retains its most recent lines.
 //!
-//! Whoever follows a class asks for what came after the last line that it has seen. Nobody is waited for: a
-//! follower that is slower than the lines finds that it was overtaken, and is told so.
+//! A follower polls for the lines after the last one it has seen. Writers never wait: a follower that falls
+//! behind gets an error with the number of missed lines.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, LazyLock};
@@ -14,40 +14,40 @@ use tracing::warn;
 use super::{About, Speaker, one_line};
 use crate::extensions::{ClassName, millis};
 
-/// How many lines of one class are logged in a second; the others are counted. It is called thousands of
-/// times a second, and may write at each.
+/// Maximum number of lines logged per class and second. Further lines are only counted. An extension is
+/// called thousands of times per second and may log on every call.
 pub(super) const LINES_A_SECOND: u32 = 100;
 
-/// See [`LINES_A_SECOND`].
+/// Length of a rate-limit window.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The most lines of a class that are kept: ten seconds of one that says all it may.
+/// Maximum number of retained lines per class: ten seconds at the rate limit.
 const KEPT_LINES: usize = 1000;
 
-/// The most bytes of text that are kept of a class. A line has at most 4 KiB.
+/// Maximum retained text per class, in bytes. A line has at most 4 KiB.
 const KEPT_BYTES: usize = 128 << 10;
 
-/// The most classes of which lines are kept. One more, and the one that was silent for longest goes.
+/// Maximum number of classes with retained lines. The class that has been silent longest is evicted first.
 const MAX_CLASSES: usize = 1024;
 
 pub(super) static BOOK: LazyLock<Book> = LazyLock::new(Book::default);
 
-/// A line that an extension wrote.
+/// A line logged by an extension.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LogLine {
-    /// Its number among the lines of its class that were logged; the first one is 1.
+    /// Sequence number among the logged lines of the class, starting at 1.
     pub number: u64,
-    /// When, in milliseconds since 1970.
+    /// Timestamp, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
     pub at: SystemTime,
-    /// The class that it is of.
+    /// The class that logged the line.
     pub class: Arc<str>,
-    /// The version that wrote it, as that declared it.
+    /// The declared version that logged the line.
     pub version: Arc<str>,
     /// `trace`, `debug`, `info`, `warn` or `error`.
     pub level: Level,
-    /// The topic and the subscription whose messages it was judging, if it was.
+    /// The topic and subscription whose messages were being evaluated, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<Arc<str>>,
     /// One line without control characters, at most 4 KiB.
@@ -55,13 +55,13 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    /// What it takes of the bytes that are kept.
+    /// Returns the size that counts towards the retention limit.
     fn bytes(&self) -> usize {
         self.text.len() + self.about.as_ref().map_or(0, |about| about.len())
     }
 }
 
-/// How much a line matters, in the extension's own opinion.
+/// The severity that an extension assigned to a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
@@ -69,81 +69,81 @@ pub enum Level {
     Trace,
     /// Level 1.
     Debug,
-    /// Level 2, and what is written to standard output.
+    /// Level 2, and standard output.
     Info,
     /// Level 3.
     Warn,
-    /// Level 4 and above, and what is written to standard error.
+    /// Level 4 and above, and standard error.
     Error,
 }
 
-/// Lines came faster than they were asked for: some are gone that were not seen.
+/// A follower fell behind, and lines were evicted before it read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("lines are gone that were not taken in time ({lines})")]
+#[error("the reader fell behind the log; lines missed: {lines}")]
 pub struct Overtaken {
-    /// How many.
+    /// Number of missed lines.
     pub lines: u64,
 }
 
-/// How much one class has said since the start.
+/// Log counters of one class since startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFigures {
     /// The class.
     pub class: Arc<str>,
-    /// Lines that were logged.
+    /// Lines logged.
     pub logged: u64,
-    /// Lines that were not, since there were too many at once.
+    /// Lines dropped by the rate limit.
     pub dropped: u64,
 }
 
-/// The last lines of a class, at most `n` and at most a thousand, the oldest first.
+/// Returns the last `n` lines of a class, oldest first. At most a thousand are retained.
 pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
     BOOK.last(class.as_str(), n)
 }
 
-/// The lines of a class that came after the one of that number, the oldest first.
+/// Returns the lines of a class after line `number`, oldest first.
 ///
 /// # Errors
-/// When some of them are gone already.
+/// Fails if some of those lines have already been evicted.
 pub fn lines_after(class: &ClassName, number: u64) -> Result<Vec<LogLine>, Overtaken> {
     BOOK.after(class.as_str(), number)
 }
 
-/// How much every class has said, in no order.
+/// Returns the log counters of all classes, in no particular order.
 pub fn log_figures() -> Vec<LogFigures> {
     BOOK.figures()
 }
 
-/// The lines of all classes.
+/// The log buffers of all classes.
 #[derive(Default)]
 pub(super) struct Book {
-    /// Held for a look-up and the copy of a line, never across a call or an await.
+    /// Held for a lookup and the copy of a line, never across an extension call or an await.
     pages: Mutex<HashMap<Arc<str>, Page>>,
 }
 
-/// What is known of one class.
+/// The rate-limit state and retained lines of one class.
 struct Page {
-    /// Since when lines are counted, how many there were, and how many more that were not logged.
+    /// Start of the current window, and the lines logged and dropped in it.
     since: Instant,
     lines: u32,
     dropping: u64,
-    /// Since the start.
+    /// Lines dropped since startup.
     dropped: u64,
-    /// The number of the last line.
+    /// Sequence number of the last line.
     last: u64,
     kept: VecDeque<LogLine>,
     bytes: usize,
 }
 
 impl Book {
-    /// Takes a text up as a line, to be logged; `None` if its class has said enough for this second.
+    /// Appends a line and returns it for logging. Returns `None` if the class has reached its rate limit.
     pub(super) fn take(&self, speaker: &Speaker, level: u8, text: &str, now: Instant) -> Option<LogLine> {
         let mut pages = self.pages.lock();
         if !pages.contains_key(&speaker.class) {
             make_room(&mut pages);
             pages.insert(speaker.class.clone(), Page::new(now));
         }
-        let page = pages.get_mut(&speaker.class).expect("it is there since the lines above");
+        let page = pages.get_mut(&speaker.class).expect("the class was inserted above");
         page.settle(&speaker.class, now);
         if page.lines >= LINES_A_SECOND {
             page.dropping += 1;
@@ -154,7 +154,7 @@ impl Book {
         Some(page.keep(speaker, Level::of(level), About::now(), one_line(text)).clone())
     }
 
-    /// Says of every class whose second is over how many of its lines were not logged.
+    /// Closes expired windows and reports their dropped lines.
     pub(super) fn settle(&self, now: Instant) {
         self.pages.lock().iter_mut().for_each(|(class, page)| page.settle(class, now));
     }
@@ -168,7 +168,7 @@ impl Book {
     fn after(&self, class: &str, number: u64) -> Result<Vec<LogLine>, Overtaken> {
         let pages = self.pages.lock();
         let Some(page) = pages.get(class) else { return Ok(Vec::new()) };
-        // A page that went and began anew is read from its start.
+        // A number beyond the end means that the class was evicted and recreated, so read from the start.
         let number = if number > page.last { 0 } else { number };
         let first = page.last + 1 - page.kept.len() as u64;
         match first.checked_sub(number + 1) {
@@ -202,7 +202,7 @@ impl Page {
         Self { since: now, lines: 0, dropping: 0, dropped: 0, last: 0, kept: VecDeque::new(), bytes: 0 }
     }
 
-    /// Begins to count anew once the second is over, and says how many lines were not logged in it.
+    /// Starts a new window if the current one has expired, and reports its dropped lines.
     fn settle(&mut self, class: &Arc<str>, now: Instant) {
         if self.lines == 0 || now.saturating_duration_since(self.since) < SECOND {
             return;
@@ -212,8 +212,9 @@ impl Page {
         if dropped > 0 {
             let lines = if dropped == 1 { "line was" } else { "lines were" };
             let text =
-                format!("{dropped} {lines} not logged: at most {LINES_A_SECOND} of a class are in a second");
-            warn!(%class, lines = dropped, "too many lines at once; these were not logged");
+                format!("{dropped} {lines} not logged: the limit is {LINES_A_SECOND} lines per second for \
+                     each class");
+            warn!(%class, lines = dropped, "extension exceeded its log rate limit; lines were dropped");
             let weir = Speaker { class: class.clone(), version: "-".into() };
             self.keep(&weir, Level::Warn, None, text);
         }
@@ -232,11 +233,11 @@ impl Page {
         };
         self.bytes += line.bytes();
         self.kept.push_back(line);
-        // A line is shorter than what is kept: the one that has just come stays.
+        // A single line is smaller than the retention limit, so the new line is never evicted.
         while self.kept.len() > KEPT_LINES || self.bytes > KEPT_BYTES {
             self.bytes -= self.kept.pop_front().map_or(0, |gone| gone.bytes());
         }
-        self.kept.back().expect("a line was just put there")
+        self.kept.back().expect("a line was just pushed")
     }
 }
 
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_says_so_much_a_second_and_one_line_says_what_is_missing() {
+    fn rate_limit_drops_lines_and_reports_the_count() {
         let (book, now) = (Book::default(), Instant::now());
         let other = Speaker::new("demo.B", "1");
         let taken = (0..250).filter(|n| book.take(&speaker(), 2, &n.to_string(), now).is_some()).count();
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_too_slow_is_told_what_was_missed() {
+    fn lagging_follower_gets_the_number_of_missed_lines() {
         let (book, mut now) = (Book::default(), Instant::now());
         let numbers = |after| book.after(A, after).map(|lines| lines.iter().map(|l| l.number).collect());
         assert_eq!(numbers(0), Ok(vec![]));
@@ -297,7 +298,7 @@ mod tests {
                 assert_eq!(numbers(0), Ok(vec![1, 2, 3]));
                 assert_eq!(numbers(2), Ok(vec![3]));
                 assert_eq!(numbers(3), Ok(vec![]));
-                // Of a page that has gone since.
+                // A sequence number from before the class was evicted.
                 assert_eq!(numbers(70), Ok(vec![1, 2, 3]));
             }
         }
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_has_an_end() {
+    fn retention_is_bounded() {
         let (book, mut now) = (Book::default(), Instant::now());
         for _ in 0..100 {
             now += SECOND;
@@ -323,6 +324,6 @@ mod tests {
             book.take(&Speaker::new(&format!("demo.C{n}"), "1"), 2, "x", now).unwrap();
         }
         assert_eq!(book.figures().len(), MAX_CLASSES);
-        assert!(book.last(A, 1).is_empty(), "it was silent for longest");
+        assert!(book.last(A, 1).is_empty(), "the class that was silent longest is evicted");
     }
 }

@@ -1,5 +1,5 @@
-//! One source, two forms, one answer: the same messages get the same verdicts from a library, from a
-//! component, and from the plain function that both were made of.
+//! Conformance tests: a native library, a component and a reference function with the same logic return the
+//! same verdicts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::artifact::Limits;
 use crate::filter::{Delay, Verdict};
 use crate::message::{Field, Messages, Offer};
 
-/// What one message holds; odd values among them.
+/// The fields of one test message, including edge-case values.
 #[derive(Clone)]
 struct Sample {
     a: Option<String>,
@@ -25,7 +25,7 @@ struct Sample {
     event_time: Option<i64>,
     sequence_id: Option<i64>,
     payload: Option<Bytes>,
-    /// What its subscription and its consumer have of the property `a`, and how often it was asked for again.
+    /// The subscription's and the consumer's properties, each with an optional `a`.
     said: [BTreeMap<String, String>; 2],
     redelivery_count: u32,
 }
@@ -33,7 +33,7 @@ struct Sample {
 const TOPIC: &str = "persistent://public/default/grüße";
 const CONSUMER: &str = "c-7";
 
-/// Xorshift: the same messages in every run.
+/// Xorshift generator, so that every run uses the same messages.
 struct Dice(u64);
 
 impl Dice {
@@ -62,7 +62,7 @@ impl Dice {
         }
     }
 
-    /// A number as text, or what looks like one.
+    /// Returns a number as text, or a near miss.
     fn count(&mut self) -> Option<String> {
         Some(match self.below(6) {
             0 => return None,
@@ -151,7 +151,8 @@ fn filled<'a>(mut messages: Messages<'a>, samples: &'a [Sample]) -> Messages<'a>
     messages
 }
 
-/// The guest `fingerprint`, as a function: `also` if it is configured and in the batch.
+/// Reference implementation of the `fingerprint` guest. `also` is whether that property is configured and in
+/// the batch.
 fn plain(sample: &Sample, also: bool) -> Verdict {
     let Some(payload) = &sample.payload else { return Verdict::Broke };
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
@@ -191,7 +192,7 @@ fn plain(sample: &Sample, also: bool) -> Verdict {
 const CONFIG: &str = r#"{"also":["also"],"offer":true}"#;
 
 #[test]
-fn both_forms_judge_as_the_plain_function_does() {
+fn both_forms_match_the_reference_function() {
     let bench = Bench::new();
     for (form, loaded) in bench.both("fingerprint") {
         let (mut filter, fields) = filter(&*loaded, CONFIG).unwrap();
@@ -206,14 +207,14 @@ fn both_forms_judge_as_the_plain_function_does() {
 }
 
 #[test]
-fn both_forms_take_some_rows_of_a_wider_view() {
+fn both_forms_evaluate_a_row_subset_of_a_wider_view() {
     let bench = Bench::new();
     let samples = samples(100);
     let rows: Vec<u32> = (0..100).filter(|row| row % 3 == 1).collect();
     let expected: Vec<Verdict> = rows.iter().map(|row| plain(&samples[*row as usize], true)).collect();
     for (form, loaded) in bench.both("fingerprint") {
         let (mut filter, fields) = filter(&*loaded, CONFIG).unwrap();
-        // What other filters of a chain read lies between, and in another order.
+        // Add a field that another filter of the chain reads, and reverse the order.
         let mut wider = vec![Field::Property("unread".into())];
         wider.extend(fields.iter().rev().cloned());
         let wider: Arc<[Field]> = wider.into();
@@ -227,7 +228,7 @@ fn both_forms_take_some_rows_of_a_wider_view() {
 }
 
 #[test]
-fn both_forms_see_a_field_that_the_view_lacks_as_missing() {
+fn both_forms_treat_absent_fields_as_missing() {
     let bench = Bench::new();
     let samples = samples(50);
     let expected: Vec<Verdict> =
@@ -242,7 +243,7 @@ fn both_forms_see_a_field_that_the_view_lacks_as_missing() {
 }
 
 #[test]
-fn both_forms_say_the_same_of_themselves() {
+fn both_forms_have_the_same_description() {
     let bench = Bench::new();
     for name in ["late-flights", "even", "misbehaving", "any-lister", "tenant-lister"] {
         let [native, component] = bench.both(name).map(|(_, loaded)| format!("{:?}", loaded.description()));
@@ -251,7 +252,7 @@ fn both_forms_say_the_same_of_themselves() {
 }
 
 #[test]
-fn an_empty_batch_is_no_call() {
+fn empty_batch_returns_no_verdicts() {
     let bench = Bench::new();
     for (_, loaded) in bench.both("even") {
         let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
@@ -260,7 +261,7 @@ fn an_empty_batch_is_no_call() {
 }
 
 #[test]
-fn a_component_of_the_next_minor_runs_until_it_asks_for_more() {
+fn next_minor_component_runs_until_it_calls_a_new_import() {
     let bench = Bench::new();
     let patient = Limits { deadline: std::time::Duration::from_secs(60), ..Limits::default() };
     let loaded = bench.component(&guest("next-minor.wasm"), patient).unwrap();

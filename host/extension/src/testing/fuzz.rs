@@ -1,5 +1,6 @@
-//! Bytes of others, changed at random: the sniffer, what artifacts say of themselves, the batch that a guest reads
-//! and the answer that the host reads. All of it is safe code; the batch is read inside the sandbox.
+//! Fuzz tests for untrusted bytes: file type detection, artifact descriptions, the batch that a guest decodes
+//! and the response that the host decodes. All of it is safe code, and the batch is decoded inside the
+//! sandbox.
 
 use std::time::Duration;
 
@@ -12,21 +13,21 @@ use crate::extensions::Form;
 use crate::filter::{Delay, Verdict};
 use crate::message::Messages;
 
-/// The head of a file: what the sniffer looks at.
+/// Returns the start of a file, which is all that file type detection needs.
 fn head(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.truncate(16 << 10);
     bytes
 }
 
 #[test]
-fn the_sniffer_knows_what_it_takes() {
+fn fuzz_file_type_detection() {
     let page = b"<!DOCTYPE html><html></html>".to_vec();
     let whole = text("accepts-everything");
     let seeds = [whole, text("core-module"), head(guest("even.wasm")), head(guest("even.so")), page];
     fuzz(&seeds, |bytes, _| match sniff(bytes) {
         Ok(Form::Component) => assert!(bytes.starts_with(b"\0asm\x0d\0\x01\0")),
         Ok(Form::Native) => assert!(bytes.starts_with(b"\x7fELF") && bytes.len() >= 64),
-        Ok(form @ (Form::BuiltIn | Form::Reference)) => panic!("{form:?} is nothing that is sniffed"),
+        Ok(form @ (Form::BuiltIn | Form::Reference)) => panic!("detection must not return {form:?}"),
         Err(error) => {
             let sentence = error.to_string();
             assert!(sentence.len() < 300 && !sentence.contains('\n'), "{sentence}");
@@ -35,7 +36,7 @@ fn the_sniffer_knows_what_it_takes() {
 }
 
 #[test]
-fn descriptions_and_fields_are_read_with_suspicion() {
+fn fuzz_descriptions_and_field_lists() {
     let seeds = [
         br#"{"class":"demo.A","kinds":["filter"],"version":"1","contract":"1.0","schema":{"type":"object"}}"#
             .to_vec(),
@@ -55,7 +56,7 @@ fn descriptions_and_fields_are_read_with_suspicion() {
     });
 }
 
-/// As the contract has it, read slowly.
+/// Reference decoder, written directly from the contract.
 fn plainly(answer: &[u8], n: usize) -> Option<Vec<Verdict>> {
     let codes = answer.get(..n)?;
     let mut delays = answer[n..].chunks(4);
@@ -76,7 +77,7 @@ fn plainly(answer: &[u8], n: usize) -> Option<Vec<Verdict>> {
 }
 
 #[test]
-fn answers_are_read_as_the_contract_has_them() {
+fn fuzz_responses_match_the_reference_decoder() {
     let mut seeds = vec![Vec::new(), vec![0; 256], vec![1; 7], vec![2, 0, 1, 0, 0, 0]];
     seeds.push([&[0, 1, 2, 3, 2][..], &[7; 8]].concat());
     fuzz(&seeds, |answer, dice| {
@@ -85,7 +86,7 @@ fn answers_are_read_as_the_contract_has_them() {
             match (fuzzing::verdicts(answer, n, &mut verdicts), plainly(answer, n)) {
                 (Ok(()), Some(expected)) => assert_eq!(verdicts[1..], expected),
                 (Err(broke), None) => {
-                    assert_eq!(verdicts, [Verdict::Broke], "as it was");
+                    assert_eq!(verdicts, [Verdict::Broke], "verdicts are unchanged on error");
                     assert!(broke.reason.len() < 300, "{broke}");
                 }
                 (read, expected) => panic!("{read:?}, expected {expected:?}"),
@@ -94,10 +95,10 @@ fn answers_are_read_as_the_contract_has_them() {
     });
 }
 
-/// The guest's reader trusts the host. Fed with anything else it may trap, or misread; it does no harm
-/// beyond its sandbox, and the next instance is as good as ever.
+/// The guest's decoder trusts the host. On invalid input it may trap or misread, but it cannot affect
+/// anything outside its sandbox, including the next instance.
 #[test]
-fn a_guest_that_is_given_anything_harms_itself_only() {
+fn fuzz_invalid_batches_affect_only_the_guest() {
     let bench = Bench::new();
     let patient = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
     let loaded = bench.component(&guest("fingerprint.wasm"), patient).unwrap();
@@ -110,9 +111,9 @@ fn a_guest_that_is_given_anything_harms_itself_only() {
     }
     let seeds = [fuzzing::batch(&fields, &messages)];
     let mut raw = fuzzing::Raw::new(&guest("fingerprint.wasm"));
-    assert!(raw.judge(&seeds[0]), "as the host writes it");
+    assert!(raw.evaluate(&seeds[0]), "a valid batch is evaluated");
     fuzz(&seeds, |batch, _| {
-        raw.judge(batch);
+        raw.evaluate(batch);
     });
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);

@@ -1,5 +1,5 @@
-//! Components that take what they should not have: each is cut, says why, and does no harm to the next
-//! batch, whichever compiler its code is of.
+//! Resource limit tests. With either compiler, a component that exceeds a limit is stopped with a clear
+//! reason, and the next batch is unaffected.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,10 @@ use crate::message::Messages;
 
 const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 64 << 20, grants: Grants::NONE };
 
-/// For what is to be cut by another limit than its deadline, however busy the machine is.
+/// Limits for calls that must hit a limit other than the deadline, even on a busy machine.
 const PATIENT: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };
 
-/// The smallest filter, which does this when it is asked about one message alone.
+/// Builds a minimal filter that runs `body` when it evaluates a batch of exactly one message.
 fn judging(fields: &str, body: &str) -> Vec<u8> {
     wat::parse_str(as_text(body).replace("(core module $m", &format!("(core module $m {fields}"))).unwrap()
 }
@@ -28,7 +28,7 @@ fn as_text(body: &str) -> String {
     wat.replace(judge, &alone)
 }
 
-/// An answer of these bytes, for `judge` to return.
+/// Returns WAT that makes `judge` return the given result code and byte range.
 fn answer(code: u32, at: u32, len: u32) -> String {
     format!(
         "(drop (memory.grow (i32.const 640))) (i32.store (i32.const 48) (i32.const {code}))
@@ -37,7 +37,7 @@ fn answer(code: u32, at: u32, len: u32) -> String {
     )
 }
 
-/// Judges `n` messages on an instance of its own.
+/// Evaluates `n` messages on a new instance.
 fn judged(loaded: &dyn Loaded, n: usize) -> Result<Vec<Verdict>, crate::Broke> {
     let (mut filter, fields) = filter(loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
@@ -47,7 +47,7 @@ fn judged(loaded: &dyn Loaded, n: usize) -> Result<Vec<Verdict>, crate::Broke> {
     judge(&mut *filter, &messages)
 }
 
-/// In what way a judgement of this component breaks, by either compiler; the next batch is judged.
+/// Asserts that a call fails as expected with both compilers, and that the next batch succeeds.
 #[track_caller]
 fn cut(what: &str, component: &[u8], limits: Limits, kind: BrokeKind, because: &str) {
     for winch_from in [0, usize::MAX] {
@@ -55,7 +55,7 @@ fn cut(what: &str, component: &[u8], limits: Limits, kind: BrokeKind, because: &
         let loaded = bench.component(component, limits).unwrap();
         let begun = Instant::now();
         let broke = judged(&*loaded, 1).unwrap_err();
-        // 50 ms for one message; the rest is for a machine that is busy.
+        // The deadline for one message is 50 ms. The rest allows for a busy machine.
         assert!(begun.elapsed() < Duration::from_secs(20), "{what}: {:?}", begun.elapsed());
         assert_eq!(broke.kind, kind, "{what}: {broke}");
         assert!(broke.reason.contains(because), "{what}: {broke}");
@@ -66,7 +66,7 @@ fn cut(what: &str, component: &[u8], limits: Limits, kind: BrokeKind, because: &
 }
 
 #[test]
-fn loops_and_recursion_are_cut() {
+fn loops_and_recursion_are_stopped() {
     let recursion = "(func $deep (param i32) (result i32)
         (i32.add (i32.const 1) (call $deep (i32.add (local.get 0) (i32.const 1)))))";
     cut(
@@ -74,7 +74,7 @@ fn loops_and_recursion_are_cut() {
         &judging("", "(loop $again (br $again))"),
         LIMITS,
         BrokeKind::Deadline,
-        "longer than its deadline",
+        "exceeded its deadline",
     );
     cut(
         "recurses",
@@ -86,7 +86,7 @@ fn loops_and_recursion_are_cut() {
 }
 
 #[test]
-fn calls_of_imports_are_cut_where_no_loop_is_around_them() {
+fn import_calls_without_a_loop_are_interrupted() {
     let imports = r#"
         (import "weir:extension/host@1.0.0"
             (instance $host (export "log" (func (param "level" u8) (param "text" string)))))
@@ -103,7 +103,7 @@ fn calls_of_imports_are_cut_where_no_loop_is_around_them() {
 }
 
 #[test]
-fn fills_and_copies_are_cut_where_no_loop_is_around_them() {
+fn bulk_memory_operations_without_a_loop_are_interrupted() {
     for bulk in ["memory.fill (i32.const 65536)", "memory.copy (i32.const 65537)"] {
         let all = format!("({bulk} (i32.const 65536) (i32.const 60000000))").repeat(1000);
         let component = judging("", &format!("(drop (memory.grow (i32.const 1000))) {all}"));
@@ -111,9 +111,10 @@ fn fills_and_copies_are_cut_where_no_loop_is_around_them() {
     }
 }
 
-/// It is at the bottom within microseconds, and begins no function or loop from there on.
+/// The guest reaches the bottom of the recursion within microseconds and enters no function or loop
+/// afterwards.
 #[test]
-fn work_on_the_way_back_from_a_recursion_is_cut() {
+fn work_while_unwinding_a_recursion_is_interrupted() {
     let work = "(drop (memory.grow (i32.const 0)))".repeat(5000);
     for leaves in
         ["", "(return)", "(block (br 1))", "(br_if 0 (i32.const 1))", "(block (br_table 1 0 (i32.const 0)))"]
@@ -153,14 +154,14 @@ fn garbage_is_collected_and_live_objects_count_as_memory() {
     let loaded = Bench::new().component(&judging(types, &cycle.repeat(128)), PATIENT).unwrap();
     assert_eq!(judged(&*loaded, 1).unwrap(), [Verdict::Accept]);
     let list = judging(types, &allocate("(global.get $last)").repeat(128));
-    cut("keeps all", &list, PATIENT, BrokeKind::Memory, "67108864 bytes of memory");
+    cut("retains all objects", &list, PATIENT, BrokeKind::Memory, "memory limit of 67108864 bytes");
 }
 
 #[test]
-fn growth_is_cut() {
+fn memory_and_table_growth_are_limited() {
     let memory =
         "(loop $again (br_if $again (i32.ne (memory.grow (i32.const 16)) (i32.const -1)))) unreachable";
-    cut("grows", &judging("", memory), PATIENT, BrokeKind::Memory, "67108864 bytes of memory");
+    cut("grows", &judging("", memory), PATIENT, BrokeKind::Memory, "memory limit of 67108864 bytes");
     let table = "(loop $again
         (br_if $again (i32.ne (table.grow $t (ref.null func) (i32.const 1000)) (i32.const -1)))) unreachable";
     cut(
@@ -168,48 +169,48 @@ fn growth_is_cut() {
         &judging("(table $t 1 funcref)", table),
         PATIENT,
         BrokeKind::Memory,
-        "memory that it may have",
+        "exceeded its memory limit",
     );
 }
 
 #[test]
-fn a_maximum_of_its_own_is_not_told_as_ours() {
+fn guest_maximum_is_not_reported_as_a_host_limit() {
     let grows =
         judging("(table $t 1 2 funcref)", "(drop (table.grow $t (ref.null func) (i32.const 5))) unreachable");
-    cut("meets its own maximum", &grows, PATIENT, BrokeKind::Trap, "gave up");
+    cut("reaches its own maximum", &grows, PATIENT, BrokeKind::Trap, "panicked or aborted");
 }
 
-/// A growth whose size overflows fails before the limit is asked.
+/// A growth whose size overflows fails before the limiter is consulted.
 #[test]
-fn a_growth_that_fails_gives_nothing_back() {
+fn failed_growth_does_not_refund_the_budget() {
     let grow = |by: i64| format!("(table.grow $t (ref.null func) (i64.const {by}))");
     let (much, too_much) = (grow(90_000), grow(-1));
     let twice =
         format!("(drop {much}) (drop {too_much}) (if (i64.eq {much} (i64.const -1)) (then unreachable))");
     let component = judging("(table $t i64 1 funcref)", &twice);
-    cut("grows in vain between", &component, PATIENT, BrokeKind::Memory, "memory that it may have");
+    cut("overflows between two growths", &component, PATIENT, BrokeKind::Memory, "exceeded its memory limit");
 }
 
 #[test]
-fn answers_have_a_size() {
+fn response_size_is_limited() {
     let of = |code, len| judging("", &answer(code, 65536, len));
-    cut("answers a gigabyte it has not", &of(0, 1 << 30), PATIENT, BrokeKind::Trap, "out of bounds");
-    cut("answers 40 MiB", &of(0, 40 << 20), PATIENT, BrokeKind::Memory, "fuel allocated for hostcalls");
-    cut("answers 10 MiB", &of(0, 10 << 20), PATIENT, BrokeKind::BadAnswer, "bytes of delays");
-    cut("answers nothing", &of(0, 0), PATIENT, BrokeKind::BadAnswer, "0 verdicts for 1 messages");
-    // Its own sentence is kept, and cut.
-    cut("fails at length", &of(1, 10 << 20), PATIENT, BrokeKind::Error, "\\u{0}");
-    cut("answers neither", &of(7, 0), PATIENT, BrokeKind::Trap, "discriminant");
+    cut("returns 1 GiB out of bounds", &of(0, 1 << 30), PATIENT, BrokeKind::Trap, "out of bounds");
+    cut("returns 40 MiB", &of(0, 40 << 20), PATIENT, BrokeKind::Memory, "fuel allocated for hostcalls");
+    cut("returns 10 MiB", &of(0, 10 << 20), PATIENT, BrokeKind::BadAnswer, "bytes of delays");
+    cut("returns nothing", &of(0, 0), PATIENT, BrokeKind::BadAnswer, "0 verdicts for 1 messages");
+    // The guest's own error message is retained but truncated.
+    cut("returns a long error", &of(1, 10 << 20), PATIENT, BrokeKind::Error, "\\u{0}");
+    cut("returns an invalid result tag", &of(7, 0), PATIENT, BrokeKind::Trap, "discriminant");
 }
 
 #[test]
-fn handles_have_a_number() {
+fn handle_count_is_limited() {
     let wat = text("takes-handles-without-end");
-    cut("takes handles", &wat, PATIENT, BrokeKind::Memory, "handle limit");
+    cut("leaks handles", &wat, PATIENT, BrokeKind::Memory, "handle limit");
 }
 
 #[test]
-fn what_it_prints_without_end_is_cut_and_not_all_logged() {
+fn endless_output_is_interrupted() {
     for winch_from in [0, usize::MAX] {
         let bench = Bench::with(|options| options.winch_from = winch_from);
         let told = |what: &str| {
@@ -223,33 +224,33 @@ fn what_it_prints_without_end_is_cut_and_not_all_logged() {
         assert_eq!(told("print-for-ever").unwrap_err().kind, BrokeKind::Deadline);
         let broke = told("sleep").unwrap_err();
         assert_eq!((broke.kind, broke.reason.contains("wasi:")), (BrokeKind::Trap, true), "{broke}");
-        assert_eq!(told("panic-elsewhere").unwrap(), [Verdict::Broke], "it has no thread");
+        assert_eq!(told("panic-elsewhere").unwrap(), [Verdict::Broke], "a component cannot spawn threads");
         assert_eq!(told("accept").unwrap(), [Verdict::Accept]);
     }
 }
 
-/// What it takes before it is asked anything.
+/// Covers the resources that a component uses before its first call.
 #[test]
-fn what_takes_too_much_from_the_start_is_refused() {
+fn excessive_initial_resources_are_rejected() {
     let bench = Bench::new();
     let refused = |what: &str, component: &[u8], because: &str| {
         let error = bench.component(component, LIMITS).err().expect(what).to_string();
         assert!(error.contains(because), "{what}: {error}");
     };
     let fields = |fields: &str| judging(fields, "");
-    refused("a large memory", &fields("(memory 65536)"), "it starts with a memory of 4294967296 bytes");
-    refused("many tables", &fields(&"(table 1 funcref) ".repeat(65)), "65 tables, at most 64 are allowed");
-    refused("many memories", &fields(&"(memory 1) ".repeat(17)), "memories, at most 16 are allowed");
-    // Each is small enough.
+    refused("a large memory", &fields("(memory 65536)"), "an initial memory of 4294967296 bytes");
+    refused("many tables", &fields(&"(table 1 funcref) ".repeat(65)), "65 tables; the limit is 64");
+    refused("many memories", &fields(&"(memory 1) ".repeat(17)), "memories; the limit is 16");
+    // Each memory is within the limit, but their sum is not.
     refused(
         "large memories together",
         &fields(&"(memory 400) ".repeat(3)),
-        "no instance of it could be made (memory)",
+        "cannot instantiate the component (memory)",
     );
-    refused("a large table", &fields("(table 200000 funcref)"), "no instance of it could be made (memory)");
+    refused("a large table", &fields("(table 200000 funcref)"), "cannot instantiate the component (memory)");
     refused(
-        "a start that loops",
+        "a looping start function",
         &fields("(func $start (loop $again (br $again))) (start $start)"),
-        "no instance of it could be made (deadline)",
+        "cannot instantiate the component (deadline)",
     );
 }

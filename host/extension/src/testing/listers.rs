@@ -1,4 +1,4 @@
-//! Listers of both forms over one snapshot.
+//! Tests of native and component listers over one snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use crate::filter::BrokeKind;
 use crate::lister::{ListRequest, Mode, TopicLister, TopicSet, Topics};
 use crate::names::NamespaceName;
 
-/// Topics with one property each, `n`: the last letter of the name. A pattern is a plain ending here.
+/// A fake snapshot. Each topic has the property `n`, the last letter of its name. Patterns match as plain
+/// suffixes.
 struct Snapshot(Vec<&'static str>);
 
 impl Snapshot {
@@ -62,7 +63,7 @@ fn ask(lister: &mut dyn TopicLister, properties: &[(&str, &str)]) -> Result<Stri
     Ok(set.names.iter().fold(letters, |all, name| format!("{all} {name}")))
 }
 
-/// Asks both forms; each in order, of one instance.
+/// Sends the requests in order to one instance of each form.
 #[track_caller]
 fn check(asked: &[(&[(&str, &str)], &str)]) {
     let bench = Bench::new();
@@ -76,7 +77,7 @@ fn check(asked: &[(&[(&str, &str)], &str)]) {
 }
 
 #[test]
-fn sets_are_made_and_combined() {
+fn builds_and_combines_sets() {
     check(&[
         (&[("do", "all")], "abcde"),
         (&[("do", "none")], ""),
@@ -90,7 +91,7 @@ fn sets_are_made_and_combined() {
 }
 
 #[test]
-fn each_way_to_break_is_told_apart() {
+fn classifies_each_failure_kind() {
     let bench = Bench::new();
     for (form, loaded) in bench.both("any-lister") {
         let broke = |properties: &[(&str, &str)]| {
@@ -116,7 +117,7 @@ fn each_way_to_break_is_told_apart() {
     let hoarder = bench.component(&guest("any-lister.wasm"), patient).unwrap();
     let broke = ask(&mut *hoarder.lister("{}").unwrap(), &[("do", "hoard-names")]).unwrap_err();
     assert_eq!(broke.kind, BrokeKind::Memory, "{broke}");
-    assert!(broke.reason.contains("topic sets that it holds take more than 67108864 bytes"), "{broke}");
+    assert!(broke.reason.contains("topic sets use more than 67108864 bytes"), "{broke}");
     let impatient = bench.component(&guest("any-lister.wasm"), Limits::default()).unwrap();
     let broke = ask(&mut *impatient.lister("{}").unwrap(), &[("do", "loop")]).unwrap_err();
     assert_eq!(broke.kind, BrokeKind::Deadline);

@@ -1,4 +1,4 @@
-//! Ways in which an artifact can be bad, each with a sentence of its own.
+//! Tests that each kind of invalid artifact has its own error message.
 
 use super::{Bench, guest, text};
 use crate::artifact::{Limits, sniff};
@@ -6,48 +6,48 @@ use crate::artifact::{Limits, sniff};
 #[track_caller]
 fn refused(bench: &Bench, bytes: &[u8], because: &str) {
     let error =
-        bench.component(bytes, Limits::default()).err().expect("it should have been refused").to_string();
+        bench.component(bytes, Limits::default()).err().expect("the artifact should be rejected").to_string();
     assert!(error.contains(because), "{error}");
-    assert!(error.len() < 600 && !error.contains('\n'), "no sentence: {error}");
+    assert!(error.len() < 600 && !error.contains('\n'), "expected a short single-line message: {error}");
 }
 
 #[test]
-fn each_bad_component_has_its_own_sentence() {
+fn each_invalid_component_has_its_own_error() {
     let bench = Bench::new();
     let even = guest("even.wasm");
-    refused(&bench, b"", "it is empty");
-    refused(&bench, &even[..even.len() / 2], "it is cut");
+    refused(&bench, b"", "the file is empty");
+    refused(&bench, &even[..even.len() / 2], "the file is truncated");
     refused(&bench, b"<!DOCTYPE html><title>404</title>", "HTML page");
     refused(&bench, &text("core-module"), "core WebAssembly module");
     refused(&bench, &text("wrong-world"), "exports acme:calculator/sums@1.0.0; expected weir:extension/meta");
-    refused(&bench, &text("contract-2"), "built for contract 2.0.0, this host speaks 1.x");
-    refused(&bench, &text("describes-another-contract"), "built for contract 2.0, this host speaks 1.x");
-    refused(&bench, &text("describes-no-json"), "description is not what the contract asks for");
-    refused(&bench, &text("traps-in-describe"), "describe broke (trap)");
-    refused(&bench, &text("loops-in-describe"), "describe did not end within 1 s");
+    refused(&bench, &text("contract-2"), "built for contract version 2.0.0, but this host supports 1.x");
+    refused(&bench, &text("describes-another-contract"), "built for contract version 2.0, but this host supports 1.x");
+    refused(&bench, &text("describes-no-json"), "description is invalid");
+    refused(&bench, &text("traps-in-describe"), "describe failed (trap)");
+    refused(&bench, &text("loops-in-describe"), "describe did not return within 1 s");
     refused(
         &bench,
         &text("unknown-import"),
-        "imports \"acme:secrets/vault@1.0.0\", which weir does not offer",
+        "imports \"acme:secrets/vault@1.0.0\", which weir does not provide",
     );
     refused(&bench, &guest("even.so"), "native library");
-    // A section of a kind that there is not.
+    // A section with an unknown id.
     refused(&bench, b"\0asm\x0d\0\x01\0\x7f\0", "not a valid component");
 }
 
-/// It has no section headers, so nothing else says where it ends.
+/// Without section headers, only the ELF header determines the minimum length.
 #[test]
-fn an_elf_file_that_ends_within_its_head_is_cut() {
+fn elf_file_ending_inside_its_header_is_truncated() {
     let mut head = guest("even.so")[..64].to_vec();
-    // Where they lie, how long each is, how many there are.
+    // Zero the offset, entry size and count of the section headers.
     [40..48, 58..62].into_iter().for_each(|headers| head[headers].fill(0));
     assert!(sniff(&head).is_ok());
     let refused = sniff(&head[..63]).unwrap_err().to_string();
-    assert_eq!(refused, "it is cut: it ends at byte 63, and its headers at byte 64");
+    assert_eq!(refused, "the file is truncated: it ends at byte 63, but its headers end at byte 64");
 }
 
 #[test]
-fn bad_answers_break() {
+fn invalid_responses_and_failing_configure_are_call_failures() {
     use crate::filter::BrokeKind;
     use crate::message::Messages;
     let bench = Bench::new();

@@ -1,4 +1,4 @@
-//! Files at the door, each on a thread of its own: what is slow to open holds up no other one.
+//! File load tasks. Each runs on its own thread, so a slow file does not delay the others.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tracing::error;
 
 use crate::extensions::{Extensions, Source};
 
-/// Files that may be at the door at the same time. With one more, the oldest is waited for.
+/// Maximum number of concurrent loads. Beyond this, the watcher waits for the oldest.
 const MOST: usize = 8;
 
-/// Those that were handed in and not answered for, the oldest first.
+/// The loads in progress, oldest first.
 #[derive(Default)]
 pub(super) struct AtDoor(Vec<One>);
 
@@ -23,7 +23,7 @@ struct One {
     thread: JoinHandle<()>,
 }
 
-/// What has become of a file.
+/// The result of loading a file.
 pub(super) struct Answer {
     pub path: PathBuf,
     pub said: Said,
@@ -33,7 +33,7 @@ pub(super) struct Answer {
 pub(super) enum Said {
     Taken,
     Refused,
-    /// Refused for what may pass by itself.
+    /// The file was rejected for a cause that may be transient.
     NotNow,
 }
 
@@ -46,10 +46,10 @@ impl AtDoor {
         self.0.iter().any(|one| one.path == path)
     }
 
-    /// Hands a file in. If there are too many, what has become of the oldest is given back.
+    /// Starts loading a file. If the limit is reached, waits for the oldest load and returns its result.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// Fails if the thread cannot be spawned.
     pub(super) fn hand_in(
         &mut self,
         extensions: &Arc<Extensions>,
@@ -63,7 +63,7 @@ impl AtDoor {
                 Err(error) if error.may_pass() => Said::NotNow,
                 Err(_) => Said::Refused,
             };
-            // Whoever waited may have ended.
+            // The watcher may have exited.
             let _ = tell.send(said);
         };
         let thread = thread::Builder::new().name("weir-drop-file".to_owned()).spawn(work)?;
@@ -72,21 +72,21 @@ impl AtDoor {
         Ok(oldest)
     }
 
-    /// Waits for all of them until then, and gives back what has become of those that are answered for.
+    /// Waits for all loads until `until`, and returns the results of those that finished.
     pub(super) fn answers(&mut self, until: Instant) -> Vec<Answer> {
-        let mut answers = Vec::new();
-        // The last one first: those before it have been waited for.
+        let mut results = Vec::new();
+        // Start with the newest, because the older ones have already been waited for.
         for one in std::mem::take(&mut self.0).into_iter().rev() {
             match one.said.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Err(RecvTimeoutError::Timeout) => self.0.insert(0, one),
-                Ok(said) => answers.push(one.ended(said)),
-                Err(RecvTimeoutError::Disconnected) => answers.push(one.ended(Said::Refused)),
+                Ok(said) => results.push(one.ended(said)),
+                Err(RecvTimeoutError::Disconnected) => results.push(one.ended(Said::Refused)),
             }
         }
-        answers
+                results
     }
 
-    /// Waits for all of them, however long that takes.
+    /// Waits for all loads without a timeout.
     pub(super) fn all(&mut self) -> Vec<Answer> {
         self.0.drain(..).map(One::answer).collect()
     }
@@ -100,7 +100,7 @@ impl One {
 
     fn ended(self, said: Said) -> Answer {
         if self.thread.join().is_err() {
-            error!(path = %self.path.display(), "the thread that opened this file panicked");
+            error!(path = %self.path.display(), "the thread that loaded the file panicked");
         }
         Answer { path: self.path, said }
     }

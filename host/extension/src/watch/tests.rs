@@ -1,5 +1,5 @@
-//! The drop folder as people and volumes change it. Each test waits for a change of the table, or asks
-//! the watcher to look now.
+//! Tests of the plugin directory as operators and mounted volumes change it. Each test waits for a registry
+//! change or requests a rescan.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::{WatchOptions, Watcher};
 use crate::extensions::fixture::{Bench, Changes, class, component, in_force, native};
 
-/// Both ways of finding out: by the system's events (polling would be too late), and without any.
+/// Runs a test with file system events only, and then with polling only.
 fn both(test: impl Fn(WatchOptions)) {
     let quiet = Duration::from_millis(20);
     let options = WatchOptions { quiet, ..WatchOptions::default() };
@@ -35,7 +35,7 @@ impl Watched {
         Self { bench, changes, watcher }
     }
 
-    /// Waits until this version of `demo.F` is in force.
+    /// Waits until this version of `demo.F` is active.
     #[track_caller]
     fn until(&self, version: Option<&str>) {
         let extensions = &self.bench.extensions;
@@ -55,7 +55,7 @@ fn rename_over(folder: &Path, name: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn what_is_there_at_the_start_is_in_force_when_it_returns() {
+fn existing_files_are_active_when_start_returns() {
     both(|options| {
         let bench = Bench::new();
         bench.write("f.wasm", &component("demo.F", "1"));
@@ -67,7 +67,7 @@ fn what_is_there_at_the_start_is_in_force_when_it_returns() {
 }
 
 #[test]
-fn each_way_to_replace_a_file_is_one_reload() {
+fn each_replacement_method_causes_one_reload() {
     both(|options| {
         let watched = Watched::new(options);
         let folder = watched.bench.plugins();
@@ -86,9 +86,9 @@ fn each_way_to_replace_a_file_is_one_reload() {
     });
 }
 
-/// Case B22: between file systems a move is a copy, in place of a file that is removed first.
+/// A move between file systems removes the destination and then copies the file.
 #[test]
-fn a_file_from_another_file_system_is_one_reload() {
+fn move_from_another_file_system_causes_one_reload() {
     both(|options| {
         let (watched, elsewhere) = (Watched::new(options), tempfile::tempdir_in("/dev/shm").unwrap());
         for version in ["1", "2"] {
@@ -103,9 +103,9 @@ fn a_file_from_another_file_system_is_one_reload() {
     });
 }
 
-/// Who copies a file in again wants it in force; who removed its class and starts weir again does not.
+/// Copying a file in again restores a removed class, but a restart does not.
 #[test]
-fn a_removed_class_comes_back_when_its_file_is_written_anew() {
+fn rewriting_a_file_restores_its_removed_class() {
     both(|options| {
         let mut watched = Watched::new(options);
         let bytes = component("demo.F", "1");
@@ -116,7 +116,7 @@ fn a_removed_class_comes_back_when_its_file_is_written_anew() {
             watched.watcher.rescan();
             assert_eq!(watched.bench.in_force("demo.F"), None);
             let refused = watched.bench.extensions.refused();
-            assert!(refused[0].reason.contains("copy it in again, or touch it"), "{refused:?}");
+            assert!(refused[0].reason.contains("copy the file in again or touch it"), "{refused:?}");
 
             let Watched { mut bench, watcher, .. } = watched;
             watcher.stop();
@@ -137,9 +137,9 @@ fn a_removed_class_comes_back_when_its_file_is_written_anew() {
     });
 }
 
-/// What the clock and the size say is not what tells two files apart.
+/// Size and modification time are not enough to detect a change.
 #[test]
-fn other_bytes_of_the_same_size_and_time_are_news() {
+fn content_change_with_same_size_and_mtime_is_detected() {
     both(|options| {
         let watched = Watched::new(options);
         let path = watched.bench.write("f.so", &native("demo.F", "1"));
@@ -173,16 +173,16 @@ fn leftovers_and_temporary_names_are_never_loaded() {
 }
 
 #[test]
-fn endings_are_read_in_either_case() {
+fn file_extensions_are_case_insensitive() {
     let watched = Watched::new(WatchOptions::default());
     watched.bench.write("F.WASM", &component("demo.F", "1"));
     watched.watcher.rescan();
     assert_eq!(watched.bench.in_force("demo.F").as_deref(), Some("1"));
 }
 
-/// A mounted volume: the file is a link, through a link that is swapped.
+/// In a mounted volume, the file is a link through another link that gets swapped.
 #[test]
-fn a_swapped_volume_is_followed() {
+fn swapped_volume_link_is_followed() {
     both(|options| {
         let bench = Bench::new();
         let folder = bench.plugins();
@@ -204,9 +204,9 @@ fn a_swapped_volume_is_followed() {
     });
 }
 
-/// The old version serves until the new one is whole; half a file is tried once, not again and again.
+/// The old version serves until the new file is complete, and the partial file is tried only once.
 #[test]
-fn half_a_file_never_becomes_active() {
+fn partial_file_is_never_activated() {
     both(|options| {
         let watched = Watched::new(options);
         watched.bench.write("f.wasm", &component("demo.F", "1"));
@@ -215,11 +215,11 @@ fn half_a_file_never_becomes_active() {
         watched.bench.write("f.wasm", &whole[..whole.len() - 1]);
         watched.watcher.rescan();
         let refused = watched.bench.extensions.refused();
-        assert!(refused[0].reason.contains("it is cut"), "{}", refused[0].reason);
+        assert!(refused[0].reason.contains("is truncated"), "{}", refused[0].reason);
         for _ in 0..10 {
             watched.watcher.rescan();
         }
-        assert_eq!(watched.bench.extensions.refused()[0].since, refused[0].since, "not tried again");
+        assert_eq!(watched.bench.extensions.refused()[0].since, refused[0].since, "the file is not retried");
         assert_eq!(watched.bench.in_force("demo.F").as_deref(), Some("1"));
         watched.bench.write("f.wasm", &whole);
         watched.until(Some("2"));
@@ -228,7 +228,7 @@ fn half_a_file_never_becomes_active() {
 }
 
 #[test]
-fn a_refused_second_file_takes_over_when_the_first_is_deleted() {
+fn conflicting_file_takes_over_when_the_first_is_deleted() {
     both(|options| {
         let watched = Watched::new(options);
         let first = watched.bench.write("f.wasm", &component("demo.F", "1"));
@@ -242,7 +242,7 @@ fn a_refused_second_file_takes_over_when_the_first_is_deleted() {
 }
 
 #[test]
-fn a_refused_second_file_takes_over_when_the_first_is_refused() {
+fn conflicting_file_takes_over_when_the_first_is_rejected() {
     both(|options| {
         let watched = Watched::new(options);
         watched.bench.write("g.wasm", &component("demo.F", "1"));
@@ -254,9 +254,9 @@ fn a_refused_second_file_takes_over_when_the_first_is_refused() {
     });
 }
 
-/// A library whose initialiser hangs takes its time, and nobody else's.
+/// A library whose initializer hangs delays only itself.
 #[test]
-fn what_is_slow_to_open_holds_up_no_other_file() {
+fn slow_load_does_not_block_other_files() {
     both(|options| {
         let watched = Watched::new(options);
         let held = watched.bench.lines.hold("demo.Slow");
@@ -274,7 +274,7 @@ fn what_is_slow_to_open_holds_up_no_other_file() {
 }
 
 #[test]
-fn a_renamed_file_keeps_its_version_in_force() {
+fn renamed_file_stays_active() {
     both(|options| {
         let watched = Watched::new(options);
         let from = watched.bench.write("f.wasm", &component("demo.F", "1"));
@@ -282,14 +282,14 @@ fn a_renamed_file_keeps_its_version_in_force() {
         let to = watched.bench.plugins().join("g.wasm");
         fs::rename(from, &to).unwrap();
         watched.watcher.rescan();
-        assert_eq!(watched.bench.extensions.generation(), 1, "never withdrawn");
+        assert_eq!(watched.bench.extensions.generation(), 1, "the class was never unregistered");
         fs::remove_file(to).unwrap();
         watched.until(None);
     });
 }
 
 #[test]
-fn what_was_deleted_or_changed_while_weir_was_down_is_found_at_the_start() {
+fn changes_made_while_stopped_are_detected_at_startup() {
     let mut bench = Bench::new();
     bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap();
     bench.drop_in("g.wasm", &component("demo.G", "1")).unwrap();
@@ -302,9 +302,9 @@ fn what_was_deleted_or_changed_while_weir_was_down_is_found_at_the_start() {
     assert_eq!(watched.bench.in_force("demo.G").as_deref(), Some("5"), "the upload is not undone");
 }
 
-/// A full disk, say: nobody has to touch the file afterwards.
+/// After a failure such as a full disk, the operator does not have to touch the file.
 #[test]
-fn what_may_have_been_refused_for_that_moment_is_tried_again() {
+fn transient_failure_is_retried() {
     let bench = Bench::new();
     bench.lines.breaks.store(true, Ordering::Relaxed);
     bench.write("f.wasm", &component("demo.F", "1"));
@@ -316,11 +316,11 @@ fn what_may_have_been_refused_for_that_moment_is_tried_again() {
     assert!(refused[0].reason.ends_with("the machine is busy"), "{}", refused[0].reason);
     watched.bench.lines.breaks.store(false, Ordering::Relaxed);
     watched.until(Some("1"));
-    assert_eq!(watched.bench.extensions.refused().len(), 1, "what is no artifact stays none");
+    assert_eq!(watched.bench.extensions.refused().len(), 1, "the invalid file stays rejected");
 }
 
 #[test]
-fn a_file_that_is_tried_again_undoes_no_later_upload() {
+fn retried_file_does_not_revert_a_later_upload() {
     let bench = Bench::new();
     bench.lines.breaks.store(true, Ordering::Relaxed);
     bench.write("f.wasm", &component("demo.F", "1"));
@@ -333,15 +333,15 @@ fn a_file_that_is_tried_again_undoes_no_later_upload() {
     let Watched { bench, watcher, .. } = watched;
     watcher.stop();
     let watched = Watched::over(bench, options);
-    assert!(watched.opened() > opened, "it is tried again");
+    assert!(watched.opened() > opened, "the file is retried");
     assert_eq!(watched.bench.in_force("demo.F").as_deref(), Some("2"));
     let refused = watched.bench.extensions.refused();
     assert!(refused[0].reason.contains("was replaced by an upload"), "{}", refused[0].reason);
 }
 
-/// A mount that is away is not a folder whose files were deleted.
+/// An unavailable mount must not be treated as a directory whose files were deleted.
 #[test]
-fn a_folder_that_is_away_withdraws_nothing() {
+fn missing_directory_unregisters_nothing() {
     let watched = Watched::new(WatchOptions::default());
     let folder = watched.bench.plugins();
     watched.bench.write("f.wasm", &component("demo.F", "1"));
@@ -356,19 +356,19 @@ fn a_folder_that_is_away_withdraws_nothing() {
 }
 
 #[test]
-fn a_stopped_watcher_looks_no_more() {
+fn stopped_watcher_does_not_scan() {
     let bench = Bench::new();
     let options = WatchOptions { quiet: Duration::ZERO, ..WatchOptions::default() };
     let Watched { bench, watcher, .. } = Watched::over(bench, options);
     let probe = Arc::downgrade(&bench.extensions);
     watcher.stop();
-    assert_eq!(probe.strong_count(), 1, "its thread has ended");
+    assert_eq!(probe.strong_count(), 1, "the watcher thread has exited");
     bench.write("f.wasm", &component("demo.F", "1"));
     assert!(bench.extensions.info(&class("demo.F")).is_none());
 }
 
 #[test]
-fn a_folder_that_is_not_there_is_an_error() {
+fn starting_on_a_missing_directory_fails() {
     let bench = Bench::new();
     let missing = bench.plugins().join("missing");
     let result = Watcher::start(Arc::clone(&bench.extensions), missing, WatchOptions::default());

@@ -2,7 +2,7 @@ use super::*;
 
 #[track_caller]
 fn refused(bytes: &[u8], because: &str) {
-    let error = sniff(bytes).expect_err("it should have been refused").to_string();
+    let error = sniff(bytes).expect_err("the bytes should be rejected").to_string();
     assert!(error.contains(because), "{error}");
 }
 
@@ -15,16 +15,16 @@ fn header(machine: u16, kind: u16) -> Vec<u8> {
 }
 
 #[test]
-fn an_empty_component_and_a_library_are_told_apart() {
+fn detects_components_and_libraries() {
     assert_eq!(sniff(b"\0asm\x0d\0\x01\0").unwrap(), Form::Component);
     assert_eq!(sniff(&header(MACHINE, 3)).unwrap(), Form::Native);
 }
 
 #[test]
-fn what_is_no_artifact_is_named() {
+fn names_other_file_types() {
     refused(b"", "empty");
     refused(b"\n <!DOCTYPE html><html>404", "HTML page");
-    refused(b"class Filter {}", "text, beginning with \"class Filter {}\"");
+    refused(b"class Filter {}", "text starting with \"class Filter {}\"");
     refused(b"\xca\xfe\xba\xbe\0\0\0\x34", "Java class");
     refused(b"PK\x03\x04rest", "archive");
     refused(b"MZ\x90\0", "Windows");
@@ -34,19 +34,19 @@ fn what_is_no_artifact_is_named() {
 }
 
 #[test]
-fn a_cut_file_is_called_cut() {
-    refused(b"\0asm\x0d", "cut");
-    refused(b"\0asm\x0d\0\x01\0\x00\x05ab", "it ends at byte 12, and its last section at byte 15");
-    refused(b"\0asm\x0d\0\x01\0\x00", "it ends at byte 9, and its last section at byte 10");
-    refused(b"\0asm\x0d\0\x01\0\x00\xff", "it ends at byte 10, and its last section at byte 11");
+fn detects_truncated_files() {
+    refused(b"\0asm\x0d", "truncated");
+    refused(b"\0asm\x0d\0\x01\0\x00\x05ab", "it ends at byte 12, but its last section ends at byte 15");
+    refused(b"\0asm\x0d\0\x01\0\x00", "it ends at byte 9, but its last section ends at byte 10");
+    refused(b"\0asm\x0d\0\x01\0\x00\xff", "it ends at byte 10, but its last section ends at byte 11");
     let mut cut = header(MACHINE, 3);
     cut[40..48].copy_from_slice(&1000u64.to_le_bytes());
-    refused(&cut, "it ends at byte 64, and its headers at byte 1000");
-    refused(&header(MACHINE, 3)[..10], "cut");
+    refused(&cut, "it ends at byte 64, but its headers end at byte 1000");
+    refused(&header(MACHINE, 3)[..10], "truncated");
 }
 
 #[test]
-fn a_library_for_another_machine_names_both() {
+fn rejects_foreign_architectures_and_executables() {
     let (other, name) = if MACHINE == 183 { (62, "x86-64") } else { (183, "aarch64") };
     refused(&header(other, 3), name);
     refused(&header(MACHINE, 2), "not a shared library");

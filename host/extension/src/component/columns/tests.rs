@@ -8,7 +8,7 @@ fn u32_at(batch: &[u8], at: usize) -> usize {
     u32::from_le_bytes(batch[at..at + 4].try_into().unwrap()) as usize
 }
 
-/// A cell as a guest reads it.
+/// A cell as decoded by a guest.
 #[derive(Debug, PartialEq)]
 enum Read {
     Missing,
@@ -16,8 +16,8 @@ enum Read {
     Number(i64),
 }
 
-/// Reads a batch as `wit/weir.wit` says: for each slot its type and cells. Written from the page, not
-/// from the code above.
+/// Decodes a batch into the slot, type and cells of each column. Written from `wit/weir.wit`, independently
+/// of the encoder.
 fn read(batch: &[u8]) -> Vec<(usize, u8, Vec<Read>)> {
     let n = u32_at(batch, 4);
     assert_eq!((batch[0], batch[1], u32_at(batch, 8), u32_at(batch, 12)), (1, 0, batch.len(), 0));
@@ -36,7 +36,7 @@ fn read(batch: &[u8]) -> Vec<(usize, u8, Vec<Read>)> {
                 let [start, end] = [row, row + 1].map(|place| u32_at(batch, offsets + 4 * place));
                 Read::Bytes(batch[data + start..data + end].to_vec())
             };
-            assert!(!is_missing || [Read::Number(0), text("")].contains(&read), "missing, and {read:?}");
+            assert!(!is_missing || [Read::Number(0), text("")].contains(&read), "a missing cell contains {read:?}");
             if is_missing { Read::Missing } else { read }
         };
         (u32_at(batch, at) & 0xffff, kind, (0..n).map(cell).collect())
@@ -50,10 +50,10 @@ fn write(columns: &mut Columns, filter: &[Field], messages: &Messages<'_>, rows:
     columns.write(messages, rows, mapping).unwrap().to_vec()
 }
 
-/// How a view is made.
+/// Constructor of a batch view.
 type New = fn(Arc<[Field]>) -> Messages<'static>;
 
-/// Both ways in which a view may hold properties.
+/// Both property layouts of a view.
 const FORMS: [New; 2] = [Messages::new, Messages::for_components];
 
 fn property(name: &str) -> Field {
@@ -65,7 +65,7 @@ fn text(text: &str) -> Read {
 }
 
 #[test]
-fn text_missing_and_empty_are_told_apart() {
+fn distinguishes_missing_and_empty_text() {
     let filter = [property("a"), property("b"), Field::Number("b".into()), Field::Number("a".into())];
     for new in FORMS {
         let mut messages = new(filter.to_vec().into()).recycle();
@@ -99,7 +99,7 @@ fn text_missing_and_empty_are_told_apart() {
 }
 
 #[test]
-fn values_of_every_length_arrive_whole() {
+fn values_of_every_length_round_trip() {
     let filter = [property("a")];
     let alphabet: String = ('a'..='z').cycle().take(300).collect();
     let lists: Vec<[(&str, &str); 1]> = (0..300).map(|len| [("a", &alphabet[..len])]).collect();
@@ -114,7 +114,7 @@ fn values_of_every_length_arrive_whole() {
 }
 
 #[test]
-fn a_buffer_that_was_larger_leaves_nothing_behind() {
+fn reused_buffer_has_no_stale_data() {
     let filter = [property("a"), Field::EventTime];
     let long = "y".repeat(5000);
     let mut columns = Columns::new(&filter);
@@ -141,7 +141,7 @@ fn a_buffer_that_was_larger_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_text_that_all_share_is_written_once() {
+fn shared_text_is_written_once() {
     let filter = [Field::Topic];
     let topic = String::from("persistent://a/b/c");
     let other = String::from("persistent://a/b/d");
@@ -160,7 +160,7 @@ fn a_text_that_all_share_is_written_once() {
 }
 
 #[test]
-fn small_payloads_lie_in_the_batch_and_large_ones_do_not() {
+fn only_small_payloads_are_inlined() {
     let filter = [Field::Payload];
     let mut messages = Messages::new(filter.to_vec().into());
     let payloads = [vec![0xff; INLINE_PAYLOAD], vec![7; INLINE_PAYLOAD + 1], vec![]].map(Bytes::from);
@@ -174,7 +174,7 @@ fn small_payloads_lie_in_the_batch_and_large_ones_do_not() {
 }
 
 #[test]
-fn fields_that_the_batch_lacks_have_no_column() {
+fn absent_fields_have_no_column() {
     let mut messages = Messages::new([property("b"), property("x")].to_vec().into());
     messages.row().property("b", "1");
     let filter = [property("a"), property("b")];
@@ -183,7 +183,7 @@ fn fields_that_the_batch_lacks_have_no_column() {
 }
 
 #[test]
-fn a_batch_that_is_too_large_is_refused() {
+fn oversized_batch_is_rejected() {
     let filter = [property("a")];
     let large = "x".repeat(1 << 20);
     for new in FORMS {
@@ -203,7 +203,7 @@ fn a_batch_that_is_too_large_is_refused() {
 }
 
 #[test]
-fn a_large_text_does_not_count_for_later_batches() {
+fn large_value_does_not_inflate_later_batches() {
     let filter = [property("a"), property("b")];
     let large = "x".repeat(5 << 20);
     let mut messages = Messages::new(filter.to_vec().into());
@@ -222,9 +222,9 @@ fn a_large_text_does_not_count_for_later_batches() {
     assert!(columns.columns.iter().all(|column| column.foreseen <= INLINE_PAYLOAD));
 }
 
-/// Any messages, and any of their rows, are read as they were written; see `testing/fuzz.rs`.
+/// Arbitrary messages and row subsets round-trip; see `testing/fuzz.rs`.
 #[test]
-fn fuzz_any_messages_are_read_as_they_were_written() {
+fn fuzz_batches_round_trip() {
     let filter = [
         property("a"),
         Field::PublishTime,
@@ -238,7 +238,7 @@ fn fuzz_any_messages_are_read_as_they_were_written() {
     weir_fuzz::fuzz(&seeds, |bytes, dice| {
         let n = 1 + dice.below(40);
         let valid = String::from_utf8_lossy(bytes);
-        // Where each cell's text ends; `None` where there is none.
+        // The end offset of each cell's text, or `None` for a missing cell.
         let mut end = || (dice.below(3) > 0).then(|| valid.floor_char_boundary(dice.below(valid.len() + 1)));
         let cells: Vec<[Option<usize>; 4]> = (0..n).map(|_| [end(), end(), end(), end()]).collect();
         let numbers: Vec<Option<String>> =

@@ -1,4 +1,4 @@
-//! The last part of a registration: what depends on what else is registered, then the swap.
+//! Commit phase of a registration: checks against the rest of the registry, persistence and the swap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,11 +20,12 @@ use super::super::version::{Configured, Version};
 use super::super::{Books, Door, Extensions, no_config};
 use super::Arrival;
 
-/// How often a registration is checked again because its class's configuration changed meanwhile.
+/// Maximum number of validation attempts if the class configuration keeps changing.
 const MAX_ATTEMPTS: usize = 16;
 
 impl Extensions {
-    /// The last part: what depends on what else is registered, again if that changes meanwhile.
+    /// Validates a version against the current registry state, persists it and activates it. Retries if that
+    /// state changes in the meantime.
     pub(super) fn commit(
         &self,
         door: &Door,
@@ -54,7 +55,7 @@ impl Extensions {
                 checked => (checked?, None),
             };
             if let (Err(refusal), false) = (&default, key.is_installed()) {
-                // Nobody will give it one later.
+                // A group's registration cannot be configured later.
                 let (class, path, reason) = (class.clone(), refusal.path.clone(), refusal.reason.clone());
                 return Err(RegisterError::ConfigRefused { class, path, reason });
             }
@@ -95,7 +96,7 @@ impl Extensions {
                 left: None,
             };
             let kept = before.map_or_else(Vec::new, |before| {
-                let reason = format!("version {} replaced it, from {origin}", record.version);
+                let reason = format!("replaced by version {} from {origin}", record.version);
                 let config = before.good_config().as_deref().cloned();
                 let left = Left { at: record.since, reason, config };
                 let last_good = trial.as_ref().and_then(OnTrial::last_good);
@@ -107,7 +108,7 @@ impl Extensions {
                 before.map_or_else(Vec::new, |before| before.registration.taken_back.clone());
             taken_back.retain(|version| version.checksums.sha256 != checksums.sha256);
             let last_good = trial.as_ref().and_then(OnTrial::last_good).map(str::to_owned);
-            let beside =
+            let candidate =
                 before.and_then(|before| before.candidate_beside(&checksums.sha256, config.as_ref()));
             let registration = Registration {
                 key: key.clone(),
@@ -116,19 +117,19 @@ impl Extensions {
                 taken_back,
                 last_good,
                 config_before: trial.as_ref().and_then(OnTrial::kept_config),
-                candidate: beside.as_deref().map(|candidate| candidate.stored().clone()),
+                candidate: candidate.as_deref().map(|candidate| candidate.stored().clone()),
             };
             match staged {
                 Some(staged) => door.store.keep(staged),
                 None if self.table.load().names(&checksums.sha256) => Ok(()),
-                // It went meanwhile.
+                // The shared artifact was deleted in the meantime.
                 None => door.store.stage(&checksums.sha256, bytes).and_then(|staged| door.store.keep(staged)),
             }
             .map_err(RegisterError::Store)?;
             if let Some(config) = &arrival.config {
                 let before = before.map(|before| &before.registration);
-                let kept = door.store.write_configured(before, set.as_deref(), &registration, config);
-                kept.map_err(RegisterError::Store)?;
+                let written = door.store.write_configured(before, set.as_deref(), &registration, config);
+                written.map_err(RegisterError::Store)?;
                 books.configs.insert(class.clone(), Arc::clone(config));
             } else {
                 door.store.write_registration(&registration).map_err(RegisterError::Store)?;
@@ -145,12 +146,11 @@ impl Extensions {
             if let Some(other) = &other {
                 stale.extend(other.registration.artifacts());
                 if let Err(error) = door.store.remove_registration(&other.registration.key) {
-                    // After a restart the later one is in force, too.
-                    warn!(class = %other.registration.key, %error, "what this group registered before is not deleted");
+                    // The newer registration also takes precedence after a restart.
+                    warn!(class = %other.registration.key, %error, "failed to delete the group's previous registration");
                 }
             }
             let opened = Ok(Arc::clone(version));
-            let candidate = beside;
             let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
             self.enroll(&key, version);
             self.swap_and_sweep(door, books, &stale, |table| {
@@ -159,17 +159,17 @@ impl Extensions {
                 }
                 table.put(entry);
             });
-            info!(class = %key, version = description.version, sha256 = checksums.sha256, %origin, "extension in force");
+            info!(class = %key, version = description.version, sha256 = checksums.sha256, %origin, "extension activated");
             if let Some(reason) = overruled {
-                warn!(class = %key, reason, "it was forced, and cannot be called with the configuration of a binding");
+                warn!(class = %key, reason, "extension was activated by force but rejects the configuration of a binding");
             }
             return Ok(registered);
         }
-        Err(RegisterError::Refused(format!("the configuration of {class} changes faster than it is checked")))
+        Err(RegisterError::Refused(format!("the configuration of {class} changed repeatedly during validation; retry the registration")))
     }
 
-    /// Of bytes that are in force already: what is left to do is to take the configuration that came along. `None` if they
-    /// were removed meanwhile: then they are new.
+    /// Applies the uploaded configuration to an artifact that is already active. Returns `None` if the class
+    /// was removed in the meantime, in which case the artifact must be registered as new.
     pub(super) fn configure_unchanged(
         &self,
         registered: Registered,
@@ -187,7 +187,7 @@ impl Extensions {
         }
     }
 
-    /// Bytes that were taken back are not taken again, unless they are forced.
+    /// Rejects a rolled-back artifact unless the registration is forced.
     pub(super) fn check_taken_back(
         &self,
         class: &ClassName,
@@ -210,8 +210,8 @@ impl Extensions {
         }
     }
 
-    /// The configurations that this version must take: that of its class, and those that bindings bring, as far as the
-    /// version in force takes them. One that it does not take is no reason to keep it.
+    /// Checks that a version accepts the class configuration and those of all bindings. A binding
+    /// configuration that the active version also rejects is ignored.
     pub(in crate::extensions) fn check_configurations(
         &self,
         key: &Key,
@@ -235,7 +235,7 @@ impl Extensions {
         Ok(default)
     }
 
-    /// The same for the configuration of the class alone.
+    /// Checks that a version accepts the class configuration.
     pub(in crate::extensions) fn check_configuration(
         &self,
         class: &ClassName,
@@ -245,7 +245,8 @@ impl Extensions {
         let default = version.configured(config.unwrap_or(&no_config()));
         match &default {
             Err(refusal) if refusal.broke => Err(RegisterError::Refused(refusal.reason.clone())),
-            // It has no configuration yet: bindings may bring their own.
+            // Rejecting `{}` is not an error if the class has no configuration, because bindings may supply
+            // their own.
             Err(Refusal { path, reason, .. }) if config.is_some() => {
                 let (class, path, reason) = (class.clone(), path.clone(), reason.clone());
                 Err(RegisterError::ConfigRefused { class, path, reason })
@@ -254,7 +255,8 @@ impl Extensions {
         }
     }
 
-    /// A class in force is brought by one file, and a file brings one class. One that was refused brings none.
+    /// Checks that each active class has one source file and each file provides one class. A rejected file
+    /// provides no class.
     pub(super) fn check_source(
         &self,
         books: &MutexGuard<'_, Books>,
@@ -266,7 +268,8 @@ impl Extensions {
             return Err(RegisterError::BuiltIn { class: class.clone() });
         }
         let Origin::File(second) = origin else { return Ok(()) };
-        // What was in force from it goes with those bytes, but not from under those who call it.
+        // The class that the file provided before would be unregistered, which is not allowed while it is in
+        // use.
         let before = self.brought_by(second).into_iter().find(|before| before != class);
         if let Some(before) = before
             && let Some(kind) = self.used_as(&before)
@@ -276,7 +279,7 @@ impl Extensions {
         if self.entry_of(key).is_none() {
             return Ok(());
         }
-        // A file that is gone was moved: its new name takes over without a gap.
+        // A file that no longer exists was renamed, and the new name takes over without a gap.
         let brings = |first: &PathBuf| {
             !books.refused.contains_key(first) && !books.conflicting.contains_key(first) && first.exists()
         };
@@ -290,7 +293,8 @@ impl Extensions {
         }
     }
 
-    /// Whether these bytes are in force already; an error if others with their CRC32 are.
+    /// Returns an outcome if this artifact is already active. Fails if a different artifact with the same
+    /// CRC32 is active.
     pub(in crate::extensions) fn unchanged(
         &self,
         key: &Key,
@@ -303,7 +307,7 @@ impl Extensions {
         }
         let registered = &entry.registration.in_force.checksums;
         if registered.sha256 == checksums.sha256 {
-            // One that could not be opened or configured is tried again.
+            // Retry an artifact that failed to load or rejected its configuration.
             let unchanged = entry.opened.is_ok() && entry.is_configured();
             return Ok(unchanged.then(|| checksums.registered(class.clone(), true, false)));
         }
@@ -319,13 +323,13 @@ impl Extensions {
     }
 }
 
-/// What somebody does who wants bytes that were taken back.
+/// Returns the remedy to show when a rolled-back artifact is registered again.
 fn how_to_force(arrival: &Arrival) -> &'static str {
     match &arrival.origin {
-        _ if arrival.scope != Scope::Installed => "its group sends another version",
+        _ if arrival.scope != Scope::Installed => "the group must register a different version",
         Origin::File(path) if path.extension().is_some_and(|extension| extension == "so") => {
-            "weir extension remove, then copy the file in again"
+            "to force it, run weir extension remove and copy the file in again"
         }
-        _ => "weir extension register FILE --force, or PUT with ?force=true",
+        _ => "to force it, run weir extension register FILE --force, or PUT with ?force=true",
     }
 }

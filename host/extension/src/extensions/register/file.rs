@@ -1,4 +1,4 @@
-//! Files of the drop folder at the door: which are news, and what becomes of those that are refused.
+//! Registration of files from the plugin directory: change detection and tracking of rejected files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,32 +16,32 @@ use super::super::table::{Entry, Origin};
 use super::super::{Books, Door, Extensions};
 use super::{Arrival, Failure};
 
-/// A file that was refused.
+/// The rejection of a file.
 pub(in crate::extensions) struct Refused {
     pub file: RefusedFile,
-    /// Of its bytes, if they could be read.
+    /// Digest of the file, if it could be read.
     pub sha256: Option<String>,
-    /// Something else was in its way: it may be taken when that has changed.
+    /// Whether the cause is outside the file, so that the file may be accepted after another change.
     pub depends: bool,
-    /// What was asked of it that it is not.
+    /// The requirement that the artifact did not meet, if any.
     pub over: Option<Over>,
-    /// Its end is missing.
+    /// Whether the file is truncated.
     pub is_cut: bool,
 }
 
-/// What is asked of an artifact beyond being right in itself.
+/// A requirement that an otherwise valid artifact does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::extensions) enum Over {
-    /// To be what its class is used as.
+    /// It does not implement the kind that its class is used as.
     Kind,
-    /// To take the configuration of its class.
+    /// It rejects the class configuration.
     Configuration,
 }
 
 impl Books {
-    /// Whether a file's bytes, tried once more by themselves, were refused before what is in force now came: who brought
-    /// that did so later, and the file is not news. What only waited for another file may still take that one's place, but not
-    /// that of an upload.
+    /// Returns whether a retried file was first rejected before the active version was registered. The active
+    /// version is then the newer change, and the file must not replace it. A file that was only waiting for a
+    /// conflicting file may replace that file's version, but not an upload.
     pub(super) fn was_refused_before(&self, now: &Entry, arrival: &Arrival) -> bool {
         let Origin::File(path) = &arrival.origin else { return false };
         let is_upload = matches!(now.registration.in_force.origin, Origin::Upload(_));
@@ -67,24 +67,25 @@ impl Extensions {
             }
             Err(Failure { class, sha256, error }) => {
                 let reason = error.to_string();
-                // What a file brought before is what its next version is expected to be.
+                // Assume that the file still holds the class that it provided before.
                 let class = class.or_else(|| books.files.get(path).map(|taken| taken.class.clone()));
                 let key = class.clone().map(Key::installed);
                 let depends = depends(&error);
-                // One that waits for something else is tried whenever anything changes, others now and then.
+                // A blocked file is retried after every registry change, and a transient failure
+                // periodically.
                 let is_same = |known: &&Refused| known.sha256 == sha256 && known.file.reason == reason;
                 let known = books.refused.get(path).filter(|_| depends || error.may_pass()).filter(is_same);
                 let waits_since = known.map(|known| known.file.since);
                 let told = matches!(error, RegisterError::TakenBack { .. });
                 let still_grows = error.is_cut() && books.refused.get(path).is_some_and(|known| known.is_cut);
                 if told || waits_since.is_some() || still_grows {
-                    debug!(path = %path.display(), %reason, "file not taken");
+                    debug!(path = %path.display(), %reason, "file not loaded");
                 } else if error.is_cut() {
-                    warn!(path = %path.display(), %reason, "file pending until it is whole{}", self.stays(key.as_ref()));
+                    warn!(path = %path.display(), %reason, "file is incomplete; waiting for the rest{}", self.stays(key.as_ref()));
                 } else {
-                    warn!(path = %path.display(), %reason, "file refused{}", self.stays(key.as_ref()));
+                    warn!(path = %path.display(), %reason, "file rejected{}", self.stays(key.as_ref()));
                 }
-                // It may have brought another class before, and been refused as that.
+                // The file may have been rejected earlier under a different class.
                 if waits_since.is_none() {
                     self.forgive_file(&mut books, path);
                 }
@@ -103,7 +104,7 @@ impl Extensions {
                 books
                     .refused
                     .insert(path.to_owned(), Refused { file, sha256, depends, over, is_cut: error.is_cut() });
-                // It brings its class no more: another file that was refused for its sake may.
+                // The file no longer provides its class, so retry the files that conflicted with it.
                 let others = books.refused.iter().any(|(other, refused)| refused.depends && other != path);
                 if waits_since.is_none() && others && books.files.contains_key(path) {
                     self.swap(books, |_| {});
@@ -116,7 +117,7 @@ impl Extensions {
     fn take_file(&self, door: &Door, path: &Path) -> Result<Registered, Failure> {
         let unnamed = |error| Failure { class: None, sha256: None, error };
         if path.to_str().is_none() {
-            return Err(unnamed(RegisterError::Refused("its path is not UTF-8".to_owned())));
+            return Err(unnamed(RegisterError::Refused("the path is not valid UTF-8".to_owned())));
         }
         let bytes = read_whole(path, door.options.max_artifact_size).map_err(unnamed)?;
         let checksums = Checksums::of(&bytes);
@@ -125,7 +126,7 @@ impl Extensions {
             && !self.waits_for(&taken.class, &checksums)
         {
             if self.entry(&taken.class).is_none() {
-                info!(path = %path.display(), class = %taken.class, "file not taken: its class was removed");
+                info!(path = %path.display(), class = %taken.class, "file not loaded: its class was removed");
             }
             return Ok(checksums.registered(taken.class.clone(), true, false));
         }
@@ -135,7 +136,7 @@ impl Extensions {
             if let Some(failure) = books.earlier_crash(&checksums.sha256) {
                 return Err(failure);
             }
-            // What it declares is known: it need not be opened to be refused once more.
+            // The file's class is known, so a persisting conflict can be detected without loading it.
             let known = books.conflicting.get(path).filter(|known| known.sha256 == checksums.sha256);
             if let Some(Taken { class, sha256 }) = known {
                 self.check_source(&books, &Key::installed(class.clone()), &origin).map_err(|error| {
@@ -158,16 +159,16 @@ impl Extensions {
         })
     }
 
-    /// Whether these very bytes are in force and could not be opened when weir started, since what was kept
-    /// of them is damaged, say.
+    /// Returns whether this artifact is the active one but failed to load at startup, for example because its
+    /// stored copy is corrupt.
     fn waits_for(&self, class: &ClassName, checksums: &Checksums) -> bool {
         self.entry(class).is_some_and(|entry| {
             entry.opened.is_err() && entry.registration.in_force.checksums.sha256 == checksums.sha256
         })
     }
 
-    /// Writes down what a file declares that is refused for the sake of another one, or of those who call what it
-    /// brought; or that it is so no more.
+    /// Records or clears the digest and class of a file that conflicts with another file, or with users of
+    /// its previous class.
     fn note_conflict(
         &self,
         door: &Door,
@@ -189,11 +190,11 @@ impl Extensions {
             None => drop(books.conflicting.remove(path)),
         }
         if let Err(error) = door.store.write_files(&books.files, &books.conflicting) {
-            warn!(path = %path.display(), %error, "what this file declares is not kept: the next start opens it");
+            warn!(path = %path.display(), %error, "failed to persist the file's conflict; the next startup will load it again");
         }
     }
 
-    /// Writes down which bytes were last taken from a file.
+    /// Records the artifact last loaded from a file.
     pub(super) fn note_taken(
         &self,
         door: &Door,
@@ -203,19 +204,20 @@ impl Extensions {
     ) {
         let Origin::File(path) = origin else { return };
         let taken = Taken { sha256: registered.sha256.clone(), class: registered.class.clone() };
-        // One that was refused has brought it until now: whatever comes under its name is news.
+        // Forget a rejected file that provided this class until now, so that any new content at its path is
+        // loaded.
         let Books { files, refused, conflicting, .. } = &mut **books;
         files.retain(|other, known| known.class != registered.class || !refused.contains_key(other));
         files.insert(path.clone(), taken);
         conflicting.remove(path);
         self.forgive_file(books, path);
-        // A restart would look at the file again, and find its bytes in force.
+        // This is harmless: after a restart, the file is read again and found to be active.
         if let Err(error) = door.store.write_files(&books.files, &books.conflicting) {
-            warn!(path = %path.display(), %error, "the digest of this file is not kept");
+            warn!(path = %path.display(), %error, "failed to persist the file's digest");
         }
     }
 
-    /// Writes down that the file of the version in force has another name now, or is there again.
+    /// Records that the active version's file was renamed or has reappeared.
     pub(super) fn note_moved(
         &self,
         door: &Door,
@@ -236,7 +238,7 @@ impl Extensions {
         Ok(())
     }
 
-    /// The class that a file brought last.
+    /// Returns the class that a file last provided.
     pub(super) fn expected_of(&self, origin: &Origin) -> Option<ClassName> {
         match origin {
             Origin::File(path) => self.books.lock().files.get(path).map(|taken| taken.class.clone()),
@@ -245,7 +247,8 @@ impl Extensions {
     }
 }
 
-/// Whether the same bytes may be taken another time, since something else was in their way.
+/// Returns whether the cause of an error is outside the artifact, so that the same bytes may be accepted
+/// later.
 fn depends(error: &RegisterError) -> bool {
     matches!(
         error,

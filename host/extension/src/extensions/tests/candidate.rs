@@ -1,4 +1,4 @@
-//! A candidate: kept beside the version in force, which it does not touch, until it is promoted or removed.
+//! Candidate tests. A candidate does not affect the active version until it is promoted.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::super::{
 use crate::filter::Verdict;
 use crate::message::Messages;
 
-/// A bench with version 1 in force.
+/// Returns a registry with version 1 active.
 fn with_one() -> Bench {
     let bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
@@ -38,7 +38,7 @@ fn shown(bench: &Bench) -> Option<CandidateInfo> {
     bench.extensions.info(&class("demo.F")).unwrap().candidate
 }
 
-/// The candidate that is listed, asked of an instance: they must agree.
+/// Returns the candidate's version, and asserts that the listed and the running version agree.
 fn candidate(bench: &Bench) -> Option<String> {
     let shown = shown(bench)?;
     let candidate = bench.extensions.candidate(&class("demo.F")).unwrap();
@@ -48,7 +48,7 @@ fn candidate(bench: &Bench) -> Option<String> {
     let messages = Messages::new(Arc::clone(configured.reads()));
     configured.filter().unwrap().judge(&messages, &(0..100).collect::<Vec<_>>(), &mut verdicts).unwrap();
     let says = verdicts.iter().filter(|verdict| **verdict == Verdict::Reject).count();
-    assert_eq!(says.to_string(), shown.version, "what runs is what is listed");
+    assert_eq!(says.to_string(), shown.version, "the running version is the listed version");
     Some(shown.version)
 }
 
@@ -59,11 +59,11 @@ fn refused(bench: &Bench, bytes: &[u8], sentence: &str) {
     assert!(error.contains(sentence), "{error}");
     assert_eq!((shown(bench), bench.artifacts(), bench.in_force("demo.F")), before);
     let info = bench.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.last_error, None, "nothing is said of what is in force");
+    assert_eq!(info.last_error, None, "the active version records no error");
 }
 
 #[test]
-fn a_candidate_is_kept_beside_also_after_a_restart_and_never_in_force() {
+fn candidate_survives_restart_and_stays_inactive() {
     let mut bench = with_one();
     let registered = put(&bench, &component("demo.F", "2")).unwrap();
     assert_eq!((registered.candidate, registered.unchanged, registered.replaced), (true, false, false));
@@ -78,7 +78,7 @@ fn a_candidate_is_kept_beside_also_after_a_restart_and_never_in_force() {
 }
 
 #[test]
-fn there_is_one_for_a_class_and_the_last_one_stays() {
+fn new_candidate_replaces_the_previous_one() {
     let bench = with_one();
     put(&bench, &component("demo.F", "2")).unwrap();
     let first = bench.extensions.candidate(&class("demo.F")).unwrap().id();
@@ -87,21 +87,21 @@ fn there_is_one_for_a_class_and_the_last_one_stays() {
     assert_eq!(
         bench.extensions.candidate(&class("demo.F")).unwrap().id(),
         first,
-        "what was compared goes on"
+        "the comparison is not restarted"
     );
     assert!(put(&bench, &component("demo.F", "3")).unwrap().replaced);
     assert_eq!(candidate(&bench).as_deref(), Some("3"));
-    assert_eq!(bench.artifacts().len(), 2, "the one before is deleted");
+    assert_eq!(bench.artifacts().len(), 2, "the replaced candidate's artifact is deleted");
 
     let stopped = bench.extensions.candidate(&class("demo.F")).unwrap();
-    stopped.stop("it broke".to_owned());
-    assert_eq!(shown(&bench).unwrap().state, "stopped: it broke");
-    assert!(!put(&bench, &component("demo.F", "3")).unwrap().unchanged, "who sends it again means it");
+    stopped.stop("it failed".to_owned());
+    assert_eq!(shown(&bench).unwrap().state, "stopped: it failed");
+    assert!(!put(&bench, &component("demo.F", "3")).unwrap().unchanged, "uploading a stopped candidate again restarts it");
     assert_eq!(shown(&bench).unwrap().state, "judging");
 }
 
 #[test]
-fn a_promotion_is_a_registration() {
+fn promotion_is_a_normal_registration() {
     let mut bench = with_one();
     put(&bench, &component("demo.F", "2")).unwrap();
     let registered = promote(&bench, false).unwrap();
@@ -111,7 +111,7 @@ fn a_promotion_is_a_registration() {
         let info = bench.extensions.info(&class("demo.F")).unwrap();
         assert_eq!((info.kept.len(), info.kept[0].version.as_str()), (1, "1"));
         assert_eq!(info.source, "PUT from a test, promoted by a test");
-        assert_eq!(info.trial.unwrap().last_good, "1", "it is on trial");
+        assert_eq!(info.trial.unwrap().last_good, "1", "the promoted version is on trial");
         assert!(matches!(promote(&bench, false).unwrap_err(), RegisterError::NoCandidate { .. }));
         bench.restart();
     }
@@ -120,7 +120,7 @@ fn a_promotion_is_a_registration() {
 }
 
 #[test]
-fn what_was_taken_back_may_judge_beside_and_is_promoted_by_force_only() {
+fn rolled_back_candidate_is_promoted_only_by_force() {
     let bench = with_one();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
     bench.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
@@ -132,14 +132,14 @@ fn what_was_taken_back_may_judge_beside_and_is_promoted_by_force_only() {
 }
 
 #[test]
-fn a_candidate_stays_when_another_version_comes_and_goes_when_it_comes_itself() {
+fn candidate_survives_other_swaps_until_it_is_activated() {
     let mut bench = with_one();
     put(&bench, &component("demo.F", "3")).unwrap();
     let first = bench.extensions.candidate(&class("demo.F")).unwrap().id();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
     assert_eq!(candidate(&bench).as_deref(), Some("3"));
     let second = bench.extensions.candidate(&class("demo.F")).unwrap().id();
-    assert_ne!(second, first, "beside another version it is compared anew");
+    assert_ne!(second, first, "the comparison restarts with a new active version");
     bench.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
     bench.restart();
     assert_eq!((bench.in_force("demo.F").as_deref(), candidate(&bench).as_deref()), (Some("1"), Some("3")));
@@ -150,7 +150,7 @@ fn a_candidate_stays_when_another_version_comes_and_goes_when_it_comes_itself() 
 }
 
 #[test]
-fn it_goes_when_it_is_removed_and_with_its_class() {
+fn candidate_is_removed_explicitly_or_with_its_class() {
     let mut bench = with_one();
     put(&bench, &component("demo.F", "2")).unwrap();
     bench.extensions.remove_candidate(&class("demo.F")).unwrap();
@@ -169,7 +169,7 @@ fn it_goes_when_it_is_removed_and_with_its_class() {
 }
 
 #[test]
-fn a_candidate_with_a_configuration_of_its_own() {
+fn candidate_can_have_its_own_configuration() {
     let mut bench = Bench::new();
     let one = configurable("demo.F", "1");
     bench.upload_with("demo.F", &one, json!({ "minutes": 1 })).unwrap();
@@ -177,14 +177,14 @@ fn a_candidate_with_a_configuration_of_its_own() {
     assert_eq!(
         shown(&bench).unwrap().config,
         Some(json!({ "minutes": 2 })),
-        "the same bytes, configured anew"
+        "the same artifact with a new configuration"
     );
     bench.restart();
     assert_eq!(shown(&bench).unwrap().config, Some(json!({ "minutes": 2 })));
     assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 1 }));
     let error = put_with(&bench, &configurable("demo.F", "2"), json!({ "minutes": -1 })).unwrap_err();
     assert!(matches!(error, RegisterError::ConfigRefused { .. }), "{error}");
-    assert!(promote(&bench, false).unwrap().unchanged, "the bytes are in force already");
+    assert!(promote(&bench, false).unwrap().unchanged, "the artifact is already active");
     for _ in 0..2 {
         assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 2 }));
         assert_eq!(shown(&bench), None);
@@ -197,7 +197,7 @@ fn a_candidate_with_a_configuration_of_its_own() {
 }
 
 #[test]
-fn without_one_it_follows_that_of_its_class() {
+fn candidate_without_configuration_follows_the_class() {
     let bench = Bench::new();
     bench.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 1 })).unwrap();
     put(&bench, &configurable("demo.F", "2")).unwrap();
@@ -208,31 +208,31 @@ fn without_one_it_follows_that_of_its_class() {
     let after = bench.extensions.candidate(&class("demo.F")).unwrap();
     assert_ne!((after.id(), after.configured(None).unwrap().id()), (before.id(), id));
     let refused = after.configured(Some(&json!({}))).err().unwrap();
-    assert!(refused.contains("does not take its configuration"), "{refused}");
+    assert!(refused.contains("rejects its configuration"), "{refused}");
 }
 
 #[test]
-fn what_could_not_come_into_force_is_no_candidate() {
+fn invalid_candidates_are_rejected() {
     let bench = with_one();
-    refused(&bench, &component("demo.F", "1"), "these bytes are in force with the same configuration");
-    refused(&bench, &native("demo.F", "2"), "this is a native library");
-    refused(&bench, b"text", "its first bytes are");
-    refused(&bench, &component("demo.G", "2"), "the artifact declares class demo.G, and was sent as demo.F");
+    refused(&bench, &component("demo.F", "1"), "this artifact is already active with the same configuration");
+    refused(&bench, &native("demo.F", "2"), "is a native library");
+    refused(&bench, b"text", "the first bytes are");
+    refused(&bench, &component("demo.G", "2"), "the artifact declares class demo.G, but was uploaded as demo.F");
     let lister = json!({ "class": "demo.F", "version": "2", "kinds": ["lister"] });
-    refused(&bench, &artifact("\0asm", &lister), "in use as a filter, the artifact is a lister");
+    refused(&bench, &artifact("\0asm", &lister), "in use as a filter, but the artifact is a lister");
     let same_crc = with_crc_of(&component("demo.F", "2"), &component("demo.F", "1"));
     refused(&bench, &same_crc, "another artifact with the same crc32");
     let broken = json!({ "class": "demo.F", "version": "2", "configure": "trap" });
-    refused(&bench, &artifact("\0asm", &broken), "it broke when it was given its configuration");
+    refused(&bench, &artifact("\0asm", &broken), "failed while applying its configuration");
     let error = bench.extensions.put_candidate(upload("demo.G", &component("demo.G", "1"))).unwrap_err();
     assert!(matches!(error, RegisterError::NothingInForce { .. }), "{error}");
     let path = bench.write("f.wasm", &component("demo.F", "2"));
     let error = bench.extensions.put_candidate(Source::File(path)).unwrap_err();
-    assert!(error.to_string().contains("a candidate is uploaded"), "{error}");
+    assert!(error.to_string().contains("a candidate must be uploaded"), "{error}");
 }
 
 #[test]
-fn one_that_cannot_be_opened_again_is_listed_and_hurts_nothing() {
+fn corrupt_candidate_is_listed_and_does_not_affect_active_version() {
     let mut bench = with_one();
     put(&bench, &component("demo.F", "2")).unwrap();
     let sha256 = shown(&bench).unwrap().sha256;
@@ -240,14 +240,14 @@ fn one_that_cannot_be_opened_again_is_listed_and_hurts_nothing() {
     bench.restart();
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
     let state = shown(&bench).unwrap().state;
-    assert!(state.starts_with("not loaded: its artifact") && state.contains("is damaged"), "{state}");
-    assert!(promote(&bench, false).unwrap_err().to_string().contains("is damaged"));
-    assert!(!put(&bench, &component("demo.F", "2")).unwrap().unchanged, "it is sent again");
+    assert!(state.starts_with("not loaded: the stored artifact") && state.contains("is corrupt"), "{state}");
+    assert!(promote(&bench, false).unwrap_err().to_string().contains("is corrupt"));
+    assert!(!put(&bench, &component("demo.F", "2")).unwrap().unchanged, "uploading it again repairs it");
     assert_eq!(candidate(&bench).as_deref(), Some("2"));
 }
 
 #[test]
-fn there_are_only_so_many() {
+fn number_of_candidates_is_limited() {
     let bench = Bench::new();
     for n in 0..=MAX_CANDIDATES {
         let name = format!("demo.F{n}");
@@ -256,11 +256,11 @@ fn there_are_only_so_many() {
         assert_eq!(put.is_ok(), n < MAX_CANDIDATES, "{n}: {put:?}");
     }
     let again = bench.extensions.put_candidate(upload("demo.F0", &component("demo.F0", "3")));
-    assert!(again.unwrap().replaced, "one in place of another is not one more");
+    assert!(again.unwrap().replaced, "a replacement does not count towards the limit");
 }
 
 #[test]
-fn what_is_rehearsed_is_not_kept() {
+fn replay_candidate_is_not_stored() {
     let bench = with_one();
     let rehearsed = bench.extensions.rehearsed(upload("demo.F", &component("demo.F", "2"))).unwrap();
     assert_eq!(rehearsed.version(), "2");

@@ -1,4 +1,4 @@
-//! Configuration by class name, and by binding.
+//! Tests of class and binding configurations.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ fn minutes(n: i64) -> Value {
     json!({ "minutes": n })
 }
 
-/// A bench with `demo.F` version 1, which needs minutes, and has 5 of them.
+/// Returns a registry with version 1 of `demo.F` configured with 5 minutes.
 fn configured() -> Bench {
     let bench = Bench::new();
     bench.upload("demo.F", &configurable("demo.F", "1")).unwrap();
@@ -20,7 +20,7 @@ fn configured() -> Bench {
     bench
 }
 
-/// A bench whose configuration file configures `demo.F`.
+/// Returns a registry whose configuration file configures `demo.F`.
 fn by_file(config: Value) -> Bench {
     Bench::with(|options| {
         let listed = ClassOptions { limits: options.limits, config: Some(config) };
@@ -39,22 +39,22 @@ fn refused(bench: &Bench, config: Value, at: &str, because: &str) {
         }
         other => panic!("{other}"),
     }
-    assert_eq!(before, id(), "the old one stays");
+    assert_eq!(before, id(), "the old configuration remains active");
     assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, minutes(5));
 }
 
 #[test]
-fn a_configuration_is_refused_with_path_and_reason() {
+fn rejected_configuration_reports_path_and_reason() {
     let bench = configured();
     refused(&bench, minutes(-1), "/minutes", "-1 is less than the minimum of 0");
     refused(&bench, json!({ "minutes": "x" }), "/minutes", "\"x\" is not of type \"integer\"");
     refused(&bench, json!({}), "", "\"minutes\" is a required property");
     refused(&bench, json!({ "minutes": 1, "hours": 2 }), "", "hours");
-    refused(&bench, json!({ "minutes": "x".repeat(MAX_CONFIG_BYTES) }), "", "at most 262144 are taken");
+    refused(&bench, json!({ "minutes": "x".repeat(MAX_CONFIG_BYTES) }), "", "the limit is 262144");
 }
 
 #[test]
-fn a_changed_configuration_is_a_swap() {
+fn configuration_change_swaps_the_table() {
     let bench = configured();
     let generation = bench.extensions.generation();
     let before = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
@@ -65,23 +65,23 @@ fn a_changed_configuration_is_a_swap() {
 }
 
 #[test]
-fn without_a_configuration_that_it_needs_a_class_is_in_force_for_those_that_bring_one() {
+fn unconfigured_class_serves_bindings_with_their_own_configuration() {
     let bench = Bench::new();
     bench.upload("demo.F", &configurable("demo.F", "1")).unwrap();
     let state = bench.extensions.info(&class("demo.F")).unwrap().state;
     assert_eq!(state, "waits for a configuration: \"minutes\" is a required property");
     let look_up =
         |config: Option<&Value>| bench.extensions.configured(&class("demo.F"), Kind::Filter, config);
-    assert_eq!(look_up(None).err().unwrap().to_string(), format!("demo.F cannot be used: it {state}"));
+    assert_eq!(look_up(None).err().unwrap().to_string(), "demo.F cannot be used: it requires a configuration: \"minutes\" is a required property");
     let one = look_up(Some(&minutes(1))).unwrap();
-    assert_eq!(one.id(), look_up(Some(&minutes(1))).unwrap().id(), "one instance a configuration");
+    assert_eq!(one.id(), look_up(Some(&minutes(1))).unwrap().id(), "equal configurations share one entry");
     assert_ne!(one.id(), look_up(Some(&minutes(2))).unwrap().id());
     let error = look_up(Some(&minutes(-1))).err().unwrap();
     assert!(error.to_string().contains("at /minutes: -1 is less"), "{error}");
 }
 
 #[test]
-fn what_nobody_uses_any_more_is_forgotten() {
+fn unused_configurations_are_evicted() {
     let bench = configured();
     let look_up = |n| bench.extensions.configured(&class("demo.F"), Kind::Filter, Some(&minutes(n))).unwrap();
     let held = look_up(1);
@@ -94,18 +94,18 @@ fn what_nobody_uses_any_more_is_forgotten() {
 }
 
 #[test]
-fn a_new_version_that_refuses_a_configuration_does_not_replace_the_old() {
+fn version_that_rejects_class_configuration_is_not_activated() {
     let bench = configured();
     let picky = artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "configure": "error" }));
     let error = bench.upload("demo.F", &picky).unwrap_err();
-    assert_eq!(error.to_string(), "demo.F does not take its configuration: minutes are not for me");
+    assert_eq!(error.to_string(), "demo.F rejects its configuration: minutes are not supported");
     assert!(matches!(error, RegisterError::ConfigRefused { .. }));
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
 }
 
-/// The configuration of a binding counts as much as that of the class, whether anybody consumes or not.
+/// A binding's configuration is checked like the class configuration, even without consumers.
 #[test]
-fn nor_one_that_refuses_the_configuration_of_a_binding() {
+fn version_that_rejects_binding_configuration_is_not_activated() {
     let bench = Bench::new();
     let bound = Arc::new(Mutex::new(vec![json!({ "hours": 1 })]));
     bench.extensions.set_usage({
@@ -115,27 +115,28 @@ fn nor_one_that_refuses_the_configuration_of_a_binding() {
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     let other = configurable("demo.F", "2");
     let error = bench.upload("demo.F", &other).unwrap_err();
-    let said = "demo.F: this version does not take a configuration that it is used with, {\"hours\":1}: ";
+    let said = "demo.F: this version rejects the configuration of a binding, {\"hours\":1}: ";
     assert!(error.to_string().starts_with(said), "{error}");
     bound.lock().clear();
     bench.upload("demo.F", &configurable("demo.F", "2")).unwrap();
 
-    // Nor is it gone back from one that takes it, unless somebody wants it so.
+    // A rollback to a version that rejects a binding's configuration requires force.
     bound.lock().push(minutes(5));
     let picky = artifact("\0asm", &json!({ "class": "demo.F", "version": "3" }));
     bench.upload("demo.F", &picky).unwrap();
     bound.lock().push(json!({ "hours": 1 }));
     let roll_back = |force| bench.extensions.rollback(&class("demo.F"), "a test", force);
-    assert!(roll_back(false).unwrap_err().to_string().contains("that it is used with"));
+    assert!(roll_back(false).unwrap_err().to_string().contains("rejects the configuration of a binding"));
     roll_back(true).unwrap();
     assert_eq!(bench.extensions.info(&class("demo.F")).unwrap().version, "2");
-    // What waits already keeps no other version out.
+    // A binding that the active version already rejects does not block other versions.
     bench.upload("demo.F", &configurable("demo.F", "4")).unwrap();
 }
 
-/// The one before is kept warm while another is tried; nobody brings it.
+/// The previous configuration stays loaded during the trial, but no binding uses it, so it does not block the
+/// upload.
 #[test]
-fn a_configuration_on_trial_is_replaced_with_its_version() {
+fn upload_replaces_a_configuration_on_trial() {
     let bench = configured();
     bench.extensions.set_config(&class("demo.F"), minutes(9)).unwrap();
     let schema = json!({ "type": "object", "required": ["hours"], "additionalProperties": false,
@@ -145,7 +146,7 @@ fn a_configuration_on_trial_is_replaced_with_its_version() {
     assert_eq!(both(&bench), (version_of(2), json!({ "hours": 1 })));
 }
 
-/// What is in force: the version, and its configuration.
+/// Returns the active version and its configuration.
 fn both(bench: &Bench) -> (Option<String>, Value) {
     let config = bench.extensions.config(&class("demo.F")).map_or(Value::Null, |set| set.config);
     (bench.in_force("demo.F"), config)
@@ -156,7 +157,7 @@ fn version_of(n: u32) -> Option<String> {
 }
 
 #[test]
-fn an_artifact_comes_with_its_configuration_or_not_at_all() {
+fn artifact_and_configuration_are_applied_atomically() {
     let mut bench = Bench::new();
     let error = bench.upload_with("demo.F", &configurable("demo.F", "1"), minutes(-1)).unwrap_err();
     assert!(matches!(&error, RegisterError::ConfigRefused { path, .. } if path == "/minutes"), "{error}");
@@ -176,14 +177,14 @@ fn an_artifact_comes_with_its_configuration_or_not_at_all() {
     bench.restart();
     assert_eq!(both(&bench), (version_of(2), minutes(6)));
 
-    // Later changes are not undone by what came with the artifact.
+    // A restart does not revert later changes to the configuration uploaded with the artifact.
     bench.extensions.set_config(&class("demo.F"), minutes(7)).unwrap();
     bench.restart();
     assert_eq!(both(&bench), (version_of(2), minutes(7)));
 }
 
 #[test]
-fn a_version_may_need_another_configuration_than_the_one_before_it() {
+fn new_version_can_require_a_different_configuration() {
     let bench = configured();
     let schema = json!({ "type": "object", "required": ["hours"], "additionalProperties": false,
         "properties": { "hours": { "type": "integer" } } });
@@ -196,7 +197,7 @@ fn a_version_may_need_another_configuration_than_the_one_before_it() {
 }
 
 #[test]
-fn bytes_in_force_take_the_configuration_that_comes_with_them() {
+fn unchanged_artifact_applies_uploaded_configuration() {
     let bench = configured();
     let same = configurable("demo.F", "1");
     let registered = bench.upload_with("demo.F", &same, minutes(6)).unwrap();
@@ -209,12 +210,12 @@ fn bytes_in_force_take_the_configuration_that_comes_with_them() {
 }
 
 #[test]
-fn a_crash_between_the_two_writes_is_made_good() {
+fn crash_between_registration_and_configuration_writes_is_recovered() {
     let mut bench = configured();
     let folder = bench.options.folder.join("registrations");
     let path = std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
     let whole = std::fs::read_to_string(&path).unwrap();
-    // As it was written first: with the configuration, which has no file of its own yet.
+    // Recreate the state after the first write, when the configuration is still embedded in the registration.
     let first = whole.replacen('{', "{ \"config\": { \"minutes\": 9 },", 1);
     std::fs::write(&path, first).unwrap();
     bench.restart();
@@ -223,7 +224,7 @@ fn a_crash_between_the_two_writes_is_made_good() {
 }
 
 #[test]
-fn what_the_file_sets_is_not_changed_here() {
+fn file_configuration_cannot_be_changed_at_run_time() {
     let bench = by_file(minutes(7));
     bench.upload("demo.F", &configurable("demo.F", "1")).unwrap();
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
@@ -242,7 +243,7 @@ fn what_the_file_sets_is_not_changed_here() {
 }
 
 #[test]
-fn a_bad_configuration_of_the_file_refuses_the_registration() {
+fn invalid_file_configuration_rejects_the_registration() {
     let bench = by_file(minutes(-7));
     let error = bench.upload("demo.F", &configurable("demo.F", "1")).unwrap_err();
     assert!(matches!(&error, RegisterError::ConfigRefused { path, .. } if path == "/minutes"), "{error}");
@@ -250,7 +251,7 @@ fn a_bad_configuration_of_the_file_refuses_the_registration() {
 }
 
 #[test]
-fn the_file_wins_at_the_next_start_and_a_bad_one_is_told_there() {
+fn file_configuration_takes_precedence_after_restart() {
     let mut bench = configured();
     let mut restart = |n| {
         bench.restart_with(|options| {
@@ -262,37 +263,37 @@ fn the_file_wins_at_the_next_start_and_a_bad_one_is_told_there() {
     };
     assert_eq!(restart(9), (minutes(9), "in-force".to_owned()));
     let (_, state) = restart(-9);
-    assert!(state.starts_with("does not take its configuration: at /minutes: -9 is less"), "{state}");
+    assert!(state.starts_with("rejects its configuration: at /minutes: -9 is less"), "{state}");
 }
 
 #[test]
-fn a_class_that_is_not_registered_has_no_configuration() {
+fn unregistered_class_cannot_be_configured() {
     let bench = Bench::new();
     let error = bench.extensions.set_config(&class("demo.F"), minutes(1)).unwrap_err();
     assert!(matches!(error, ConfigError::Missing { .. }), "{error}");
 }
 
-/// `n` definitions, each made of the next as `of` says.
+/// Returns a schema with `n` definitions, each of which wraps a reference to the next.
 fn definitions(n: usize, of: impl Fn(Value) -> Value) -> Value {
     let next = |i: usize| json!({ "$ref": format!("#/$defs/d{i}") });
     let definition = |i| (format!("d{i}"), if i + 1 < n { of(next(i + 1)) } else { json!({}) });
     json!({ "$ref": "#/$defs/d0", "$defs": (0..n).map(definition).collect::<serde_json::Map<_, _>>() })
 }
 
-/// A schema from a stranger must neither end the process nor hold a thread for ever.
+/// An untrusted schema must neither crash the process nor occupy a thread forever.
 #[test]
-fn a_schema_that_would_never_end_is_refused() {
+fn unbounded_schemas_are_rejected() {
     let twice = |next: Value| json!({ "allOf": [next, next] });
     let cases = [
         (json!({ "$ref": "#" }), "refers to itself"),
         (json!({ "allOf": [{ "$ref": "#/allOf/0" }] }), "refers to itself"),
         (json!({ "properties": { "x": { "$ref": "#" } } }), "refers to itself"),
         (definitions(24, twice), "larger than 100000 values"),
-        (definitions(3000, |next| json!({ "not": next })), "nests deeper than 100"),
-        (json!({ "$defs": { "a": { "$dynamicRef": "#/a" } } }), "$dynamicRef is not taken"),
-        (json!({ "$defs": { "a": { "$id": "urn:a" } } }), "$id is taken for the whole only"),
-        (json!({ "$ref": "#/%24defs/a", "$defs": { "a": {} } }), "is no place in it"),
-        (json!({ "$ref": "#anchor", "$anchor": "anchor" }), "is no place in it"),
+        (definitions(3000, |next| json!({ "not": next })), "nested deeper than 100"),
+        (json!({ "$defs": { "a": { "$dynamicRef": "#/a" } } }), "$dynamicRef is not supported"),
+        (json!({ "$defs": { "a": { "$id": "urn:a" } } }), "$id is supported only at the root"),
+        (json!({ "$ref": "#/%24defs/a", "$defs": { "a": {} } }), "cannot resolve the reference"),
+        (json!({ "$ref": "#anchor", "$anchor": "anchor" }), "cannot resolve the reference"),
     ];
     for (schema, because) in cases {
         let bench = Bench::new();
@@ -303,7 +304,7 @@ fn a_schema_that_would_never_end_is_refused() {
 }
 
 #[test]
-fn a_schema_may_refer_to_its_definitions() {
+fn schema_can_reference_its_definitions() {
     let bench = Bench::new();
     let schema = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",

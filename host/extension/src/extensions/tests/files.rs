@@ -1,9 +1,10 @@
-//! Files as a source: what is news, who brings a class, what goes with a file.
+//! Tests of files as a source: change detection, which file provides a class, and the effect of deleting a
+//! file.
 
 use super::super::fixture::{Bench, class, component, native, with_crc_of};
 use super::super::{Form, Kind, RegisterError, Source};
 
-/// A bench with `demo.F` version 1 from `f.wasm`.
+/// Returns a registry with version 1 of `demo.F` loaded from `f.wasm`.
 fn with_file() -> Bench {
     let bench = Bench::new();
     bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap();
@@ -11,7 +12,7 @@ fn with_file() -> Bench {
 }
 
 #[test]
-fn each_content_comes_into_force_also_an_earlier_one() {
+fn every_content_change_is_activated_including_a_revert() {
     let bench = Bench::new();
     for version in ["1", "2", "3", "1"] {
         let registered = bench.drop_in("f.so", &native("demo.F", version)).unwrap();
@@ -23,7 +24,7 @@ fn each_content_comes_into_force_also_an_earlier_one() {
 }
 
 #[test]
-fn a_file_taken_already_is_no_news() {
+fn unchanged_file_is_not_reloaded() {
     let bench = with_file();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
     assert!(bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap().unchanged);
@@ -33,7 +34,7 @@ fn a_file_taken_already_is_no_news() {
 }
 
 #[test]
-fn a_file_whose_class_was_removed_is_listed_with_what_to_do() {
+fn file_of_removed_class_is_listed_with_a_remedy() {
     let mut bench = with_file();
     let path = bench.plugins().join("f.wasm");
     assert!(bench.extensions.refused().is_empty());
@@ -41,13 +42,13 @@ fn a_file_whose_class_was_removed_is_listed_with_what_to_do() {
     let listed = |bench: &Bench| {
         let refused = bench.extensions.refused();
         assert_eq!((refused.len(), &refused[0].path, &refused[0].class), (1, &path, &Some(class("demo.F"))));
-        assert!(refused[0].reason.contains("demo.F was removed; write the file anew"), "{refused:?}");
+        assert!(refused[0].reason.contains("demo.F was removed; to restore it"), "{refused:?}");
     };
     listed(&bench);
     bench.restart();
     assert!(bench.extensions.register(Source::File(path.clone())).unwrap().unchanged);
     listed(&bench);
-    // The same bytes, written by somebody while we watch.
+    // The operator rewrites the same bytes while weir is watching.
     bench.extensions.file_rewritten(&path);
     assert!(!bench.extensions.register(Source::File(path.clone())).unwrap().unchanged);
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
@@ -55,7 +56,7 @@ fn a_file_whose_class_was_removed_is_listed_with_what_to_do() {
 }
 
 #[test]
-fn a_file_written_anew_does_not_undo_an_upload() {
+fn rewritten_file_does_not_revert_an_upload() {
     let bench = with_file();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
     let path = bench.plugins().join("f.wasm");
@@ -65,11 +66,11 @@ fn a_file_written_anew_does_not_undo_an_upload() {
     let refused = bench.extensions.refused();
     assert!(refused[0].reason.contains("replaced by an upload (PUT from a test)"), "{refused:?}");
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
-    assert!(bench.extensions.refused().is_empty(), "its bytes are in force");
+    assert!(bench.extensions.refused().is_empty(), "the file's artifact is active again");
 }
 
 #[test]
-fn a_file_that_is_gone_takes_its_version_along_and_no_other() {
+fn deleting_a_file_unregisters_only_its_own_version() {
     let bench = with_file();
     let path = bench.plugins().join("f.wasm");
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
@@ -86,7 +87,7 @@ fn a_file_that_is_gone_takes_its_version_along_and_no_other() {
 }
 
 #[test]
-fn a_file_brings_one_class_and_takes_the_one_before_along() {
+fn file_with_a_new_class_unregisters_its_old_class() {
     let mut bench = with_file();
     bench.drop_in("f.wasm", &component("demo.G", "2")).unwrap();
     for _ in 0..2 {
@@ -100,9 +101,9 @@ fn a_file_brings_one_class_and_takes_the_one_before_along() {
     assert!(bench.artifacts().is_empty());
 }
 
-/// Overwritten by mistake, say.
+/// For example, the file was overwritten by mistake.
 #[test]
-fn a_class_in_use_is_not_taken_along() {
+fn file_cannot_change_class_while_old_class_is_in_use() {
     let mut bench = with_file();
     for start in 0..2 {
         bench.extensions.set_usage(|asked| (*asked == class("demo.F")).then(|| Kind::Filter.into()));
@@ -110,19 +111,19 @@ fn a_class_in_use_is_not_taken_along() {
         assert!(matches!(error, RegisterError::ClassChanged { .. }), "{error}");
         assert_eq!((bench.in_force("demo.F").as_deref(), bench.in_force("demo.G")), (Some("1"), None));
         let opened = bench.lines.opened.lock().0;
-        assert_eq!(opened, 2 + start, "what is in force is opened at a start, what is refused is not");
+        assert_eq!(opened, 2 + start, "startup loads the active artifact but not the rejected one");
         bench.restart();
     }
-    assert!(!bench.drop_in("f.wasm", &component("demo.G", "2")).unwrap().unchanged, "nobody uses it now");
+    assert!(!bench.drop_in("f.wasm", &component("demo.G", "2")).unwrap().unchanged, "the old class is no longer in use");
     assert_eq!(bench.in_force("demo.F"), None);
 }
 
 #[test]
-fn a_refused_file_brings_no_class_any_more() {
+fn rejected_file_no_longer_provides_its_class() {
     let bench = with_file();
     bench.drop_in("g.wasm", &component("demo.F", "2")).unwrap_err();
     bench.drop_in("f.wasm", b"<html>").unwrap_err();
-    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "it stays until there is a good one");
+    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "the version remains active until a valid one replaces it");
     let second = bench.plugins().join("g.wasm");
     assert!(!bench.extensions.register(Source::File(second)).unwrap().unchanged);
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
@@ -130,9 +131,9 @@ fn a_refused_file_brings_no_class_any_more() {
     assert!(matches!(error, RegisterError::SourceConflict { .. }), "{error}");
 }
 
-/// Who deletes a bad file does not mean the good version, which it held once.
+/// Deleting an invalid file must not remove the valid version that it contained earlier.
 #[test]
-fn what_a_file_held_before_it_was_refused_outlives_it() {
+fn deleting_a_rejected_file_keeps_its_last_valid_version() {
     let mut bench = with_file();
     bench.drop_in("f.wasm", &component("demo.F", "2")).unwrap();
     bench.drop_in("f.wasm", b"<html>").unwrap_err();
@@ -145,26 +146,26 @@ fn what_a_file_held_before_it_was_refused_outlives_it() {
         bench.restart();
     }
     bench.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
-    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "nor are the versions before lost");
+    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "previous versions are retained too");
 }
 
 #[test]
-fn a_file_hands_its_class_over_to_one_that_waits_for_it() {
+fn conflicting_file_takes_over_from_a_deleted_file() {
     let bench = with_file();
     bench.drop_in("g.wasm", &component("demo.F", "2")).unwrap_err();
     let path = bench.plugins().join("f.wasm");
     std::fs::remove_file(&path).unwrap();
     let generation = bench.extensions.generation();
     assert_eq!(bench.extensions.file_gone(&path), []);
-    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "there is no moment without it");
-    assert!(bench.extensions.generation() > generation, "the other one is tried again");
+    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "the class stays active during the handover");
+    assert!(bench.extensions.generation() > generation, "the conflicting file is retried");
     let heir = bench.plugins().join("g.wasm");
     assert!(bench.extensions.register(Source::File(heir.clone())).unwrap().replaced);
     assert_eq!(bench.extensions.info(&class("demo.F")).unwrap().kept.len(), 1);
     std::fs::remove_file(&heir).unwrap();
     assert_eq!(bench.extensions.file_gone(&heir), [class("demo.F")]);
 
-    // Both are deleted.
+    // If both files are deleted, the class is unregistered.
     bench.drop_in("f.wasm", &component("demo.F", "3")).unwrap();
     bench.drop_in("g.wasm", &component("demo.F", "4")).unwrap_err();
     [&path, &heir].iter().for_each(|path| std::fs::remove_file(path).unwrap());
@@ -172,7 +173,7 @@ fn a_file_hands_its_class_over_to_one_that_waits_for_it() {
 }
 
 #[test]
-fn a_file_that_waited_for_another_does_not_undo_an_upload() {
+fn conflicting_file_does_not_revert_an_upload() {
     let bench = with_file();
     bench.drop_in("g.wasm", &component("demo.F", "2")).unwrap_err();
     bench.upload("demo.F", &component("demo.F", "3")).unwrap();
@@ -186,14 +187,14 @@ fn a_file_that_waited_for_another_does_not_undo_an_upload() {
 }
 
 #[test]
-fn a_folder_that_is_missing_at_a_start_takes_nothing_along() {
+fn missing_directory_at_startup_unregisters_nothing() {
     let mut bench = with_file();
     bench.restart();
     bench.extensions.folder_was_missing(&bench.plugins());
     assert!(bench.extensions.known_files().is_empty());
     bench.restart();
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
-    // It is there again, and counts as before.
+    // Once the file is back, it is the source of the class again.
     assert!(bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap().unchanged);
     let path = bench.plugins().join("f.wasm");
     std::fs::remove_file(&path).unwrap();
@@ -201,7 +202,7 @@ fn a_folder_that_is_missing_at_a_start_takes_nothing_along() {
 }
 
 #[test]
-fn a_file_whose_digest_was_not_kept_is_missed_all_the_same() {
+fn deletion_is_detected_without_a_stored_digest() {
     let mut bench = with_file();
     std::fs::remove_file(bench.options.folder.join("files.json")).unwrap();
     bench.restart();
@@ -211,7 +212,7 @@ fn a_file_whose_digest_was_not_kept_is_missed_all_the_same() {
 }
 
 #[test]
-fn the_same_file_anew_is_news() {
+fn recreated_file_is_reloaded() {
     let bench = with_file();
     let path = bench.plugins().join("f.wasm");
     std::fs::remove_file(&path).unwrap();
@@ -221,7 +222,7 @@ fn the_same_file_anew_is_news() {
 }
 
 #[test]
-fn a_second_file_for_a_class_in_force_is_refused_naming_both() {
+fn second_file_for_a_class_is_rejected_and_both_are_named() {
     let bench = with_file();
     let error = bench.drop_in("g.wasm", &component("demo.F", "2")).unwrap_err();
     assert!(matches!(error, RegisterError::SourceConflict { .. }));
@@ -229,7 +230,7 @@ fn a_second_file_for_a_class_in_force_is_refused_naming_both() {
     assert!(error.to_string().contains(first.to_str().unwrap()), "{error}");
     let last = bench.extensions.info(&class("demo.F")).unwrap().last_error.unwrap();
     assert_eq!(last, format!("{}: {error}", second.display()), "each file is named once");
-    // Also with the same bytes, and also when an upload is in force over the first.
+    // The same applies to identical bytes, and when an upload has replaced the first file's version.
     assert!(bench.drop_in("g.wasm", &component("demo.F", "1")).is_err());
     bench.upload("demo.F", &component("demo.F", "3")).unwrap();
     assert!(bench.drop_in("g.wasm", &component("demo.F", "2")).is_err());
@@ -244,7 +245,7 @@ fn a_second_file_for_a_class_in_force_is_refused_naming_both() {
 }
 
 #[test]
-fn a_file_that_was_moved_takes_over_without_a_gap() {
+fn renamed_file_takes_over_without_a_gap() {
     let bench = with_file();
     let generation = bench.extensions.generation();
     let (from, to) = (bench.plugins().join("f.wasm"), bench.plugins().join("g.wasm"));
@@ -258,7 +259,7 @@ fn a_file_that_was_moved_takes_over_without_a_gap() {
 }
 
 #[test]
-fn a_refused_file_is_listed_until_it_is_good_or_gone() {
+fn rejected_file_is_listed_until_fixed_or_deleted() {
     let bench = with_file();
     bench.drop_in("x.wasm", b"<html>").unwrap_err();
     bench.drop_in("f.wasm", b"<html>").unwrap_err();
@@ -273,11 +274,11 @@ fn a_refused_file_is_listed_until_it_is_good_or_gone() {
     bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap();
     bench.extensions.file_gone(&bench.plugins().join("x.wasm"));
     assert!(bench.extensions.refused().is_empty());
-    assert_eq!(bench.extensions.info(&class("demo.F")).unwrap().last_error, None, "it is good again");
+    assert_eq!(bench.extensions.info(&class("demo.F")).unwrap().last_error, None, "the file is valid again");
 }
 
 #[test]
-fn a_refusal_of_a_file_is_over_when_the_file_is_mended_or_gone_whatever_is_in_force() {
+fn file_error_is_cleared_when_the_file_is_fixed_or_deleted() {
     let bench = with_file();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
     let path = bench.plugins().join("g.so");
@@ -288,37 +289,37 @@ fn a_refusal_of_a_file_is_over_when_the_file_is_mended_or_gone_whatever_is_in_fo
     };
     refused();
     bench.extensions.file_gone(&path);
-    assert_eq!(last_error(), None, "it is gone");
+    assert_eq!(last_error(), None, "the file no longer exists");
     refused();
     bench.extensions.forget_digest(&path);
-    assert_eq!(last_error(), None, "somebody deleted it");
+    assert_eq!(last_error(), None, "the file was deleted");
     refused();
     bench.drop_in("g.so", b"<html>").unwrap_err();
-    assert_eq!(last_error(), None, "nobody knows that it was to bring this class");
+    assert_eq!(last_error(), None, "the file's class is now unknown");
     refused();
     bench.drop_in("g.so", &native("demo.G", "1")).unwrap();
-    assert_eq!(last_error(), None, "it brings another class now");
+    assert_eq!(last_error(), None, "the file now provides another class");
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
-    // What was refused of another file, or of an upload, is not its business.
+    // Deleting a file does not clear an error from another file or from an upload.
     bench.upload("demo.F", b"<html>").unwrap_err();
     bench.extensions.file_gone(&path);
     assert!(last_error().is_some());
 }
 
 #[test]
-fn native_libraries_can_be_limited_to_known_digests() {
+fn native_allow_list_is_enforced() {
     let known = super::super::Checksums::of(&native("demo.F", "1")).sha256;
     let bench = Bench::with(|options| options.native_sha256 = Some([known].into()));
     bench.drop_in("f.so", &native("demo.F", "1")).unwrap();
     let error = bench.drop_in("f.so", &native("demo.F", "2")).unwrap_err();
     assert!(matches!(error, RegisterError::NativeNotAllowed { .. }), "{error}");
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
-    assert_eq!(bench.lines.opened.lock().0, 1, "it was not opened");
+    assert_eq!(bench.lines.opened.lock().0, 1, "the library was not loaded");
     bench.drop_in("g.wasm", &component("demo.G", "1")).unwrap();
 }
 
 #[test]
-fn a_file_with_the_crc32_of_the_one_in_force_is_a_conflict() {
+fn file_with_colliding_crc32_is_rejected() {
     let bench = with_file();
     let forged = with_crc_of(&component("demo.F", "2"), &component("demo.F", "1"));
     let error = bench.drop_in("f.wasm", &forged).unwrap_err();
@@ -326,7 +327,7 @@ fn a_file_with_the_crc32_of_the_one_in_force_is_a_conflict() {
 }
 
 #[test]
-fn what_is_no_plain_file_is_not_read() {
+fn non_regular_file_is_not_read() {
     let bench = Bench::new();
     let pipe = bench.plugins().join("f.wasm");
     rustix::fs::mknodat(
@@ -338,5 +339,5 @@ fn what_is_no_plain_file_is_not_read() {
     )
     .unwrap();
     let error = bench.extensions.register(Source::File(pipe)).unwrap_err();
-    assert!(error.to_string().contains("not a plain file"), "{error}");
+    assert!(error.to_string().contains("not a regular file"), "{error}");
 }

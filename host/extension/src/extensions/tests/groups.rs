@@ -1,4 +1,4 @@
-//! What RocketMQ groups register for themselves: apart from each other and from what is installed.
+//! Tests that registrations by RocketMQ groups are isolated from each other and from installed extensions.
 
 use super::super::fixture::{Bench, class, component, configurable};
 use super::super::{Extensions, Kind, RegisterError, Registered, Scope, Source};
@@ -17,7 +17,7 @@ fn register(
     })
 }
 
-/// The class and the version that a group has, where its messages would be judged.
+/// Returns the class and version that would evaluate a group's messages.
 fn of_group(extensions: &Extensions, group: &str) -> Option<(String, String)> {
     let scope = Scope::of_group("T", group);
     let (key, config) = extensions.locate(&scope, &extensions.of_group(&scope)?.key.class, None);
@@ -30,7 +30,7 @@ fn has(class: &str, version: &str) -> Option<(String, String)> {
 }
 
 #[test]
-fn groups_have_their_own_and_share_what_is_equal() {
+fn groups_are_isolated_and_share_identical_artifacts() {
     let mut bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     for group in ["a", "b", "c"] {
@@ -38,7 +38,7 @@ fn groups_have_their_own_and_share_what_is_equal() {
     }
     register(&bench.extensions, "d", "demo.F", &component("demo.F", "3")).unwrap();
     register(&bench.extensions, "e", "p.Any", b"weir:class=demo.F").unwrap();
-    assert_eq!(bench.lines.opened.lock().0, 3, "each artifact once");
+    assert_eq!(bench.lines.opened.lock().0, 3, "each artifact is loaded once");
     let check = |extensions: &Extensions| {
         for (group, version) in [("a", "2"), ("b", "2"), ("c", "2"), ("d", "3"), ("e", "1")] {
             assert_eq!(of_group(extensions, group), has("demo.F", version), "{group}");
@@ -61,13 +61,13 @@ fn groups_have_their_own_and_share_what_is_equal() {
     assert_eq!(of_group(extensions, "b"), None);
     assert_eq!(of_group(extensions, "c"), has("demo.F", "2"));
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
-    // A group is filtered by it: it does not go unseen.
+    // A group references the class, so removing it requires force.
     let error = extensions.remove(&class("demo.F"), false).unwrap_err();
     assert!(error.to_string().contains("in use as a filter"), "{error}");
 }
 
 #[test]
-fn another_class_takes_the_place_of_the_one_before() {
+fn new_class_replaces_the_previous_registration() {
     let mut bench = Bench::new();
     register(&bench.extensions, "a", "demo.F", &component("demo.F", "1")).unwrap();
     register(&bench.extensions, "a", "demo.G", &component("demo.G", "1")).unwrap();
@@ -80,20 +80,20 @@ fn another_class_takes_the_place_of_the_one_before() {
 }
 
 #[test]
-fn what_a_group_cannot_use_is_refused() {
+fn unusable_group_registrations_are_rejected() {
     let bench = Bench::new();
     register(&bench.extensions, "a", "demo.F", &component("demo.F", "1")).unwrap();
     for (name, bytes, reason) in [
-        ("demo.F", configurable("demo.F", "2"), "does not take its configuration"),
-        ("demo.G", component("demo.F", "2"), "declares class demo.F, and was sent as demo.G"),
+        ("demo.F", configurable("demo.F", "2"), "rejects its configuration"),
+        ("demo.G", component("demo.F", "2"), "declares class demo.F, but was uploaded as demo.G"),
         ("demo.F", b"weir:class=demo.H".to_vec(), "demo.H is not registered"),
-        ("demo.F", b"\x7fELF".to_vec(), "this is a native library"),
+        ("demo.F", b"\x7fELF".to_vec(), "is a native library"),
     ] {
         let error = register(&bench.extensions, "a", name, &bytes).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
         assert_eq!(of_group(&bench.extensions, "a"), has("demo.F", "1"));
     }
-    // What everybody sees cannot be a reference.
+    // An installed extension cannot be a reference.
     let error = bench.upload("demo.F", b"weir:class=demo.F").unwrap_err().to_string();
     assert!(error.contains("not an extension"), "{error}");
 }

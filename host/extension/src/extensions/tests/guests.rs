@@ -1,5 +1,5 @@
-//! The door with real artifacts, as `make guests` builds them: compiled, opened, called, replaced, and
-//! opened again after a restart.
+//! Registry tests with the real artifacts from `make guests`: compilation, loading, calls, replacement and
+//! restart.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Door {
         self.folder.path().join("plugins")
     }
 
-    /// By how many minutes flights must be late to be delivered, as `demo.LateFlights` judges them now.
+    /// Returns the delay in minutes above which `demo.LateFlights` currently accepts a flight.
     fn late_after(&self, config: Option<&serde_json::Value>) -> usize {
         let configured =
             self.extensions.configured(&class("demo.LateFlights"), Kind::Filter, config).unwrap();
@@ -53,7 +53,7 @@ impl Door {
 }
 
 #[test]
-fn both_forms_come_in_are_configured_and_survive_a_restart() {
+fn both_forms_load_accept_configuration_and_survive_restart() {
     for name in ["late-flights.so", "late-flights.wasm"] {
         let mut door = Door::new();
         std::fs::write(door.plugins().join(name), guest(name)).unwrap();
@@ -79,9 +79,9 @@ fn both_forms_come_in_are_configured_and_survive_a_restart() {
     }
 }
 
-/// Two libraries of one class at one path, back and forth: what is listed is what runs.
+/// Two libraries of one class alternate at one path. The listed version must always be the running one.
 #[test]
-fn libraries_that_take_turns_at_one_path_are_told_apart() {
+fn libraries_alternating_at_one_path_are_distinguished() {
     let door = Door::new();
     let path = door.plugins().join("swap.so");
     let mut judged = Vec::new();
@@ -108,7 +108,7 @@ fn libraries_that_take_turns_at_one_path_are_told_apart() {
 }
 
 #[test]
-fn uploads_of_bad_artifacts_leave_the_good_one() {
+fn invalid_uploads_leave_the_active_version() {
     let door = Door::new();
     let late = "demo.LateFlights";
     door.extensions.register(upload(late, &guest("late-flights.wasm"))).unwrap();
@@ -128,9 +128,9 @@ fn uploads_of_bad_artifacts_leave_the_good_one() {
     }
 }
 
-/// A hundred classes: one text, with another name in each.
+/// Registers a hundred classes generated from one WAT file.
 #[test]
-fn a_restart_compiles_nothing_again() {
+fn restart_does_not_recompile() {
     let mut door = Door::new();
     let wat = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/wat/accepts-everything.wat");
     let wat = std::fs::read_to_string(wat).unwrap();

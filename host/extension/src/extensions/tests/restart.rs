@@ -1,4 +1,4 @@
-//! What a restart keeps, and what it says when it cannot.
+//! Tests of the state that survives a restart, and of the errors when it cannot be restored.
 
 use std::fs;
 use std::sync::atomic::Ordering;
@@ -7,7 +7,7 @@ use super::super::fixture::{Bench, Lines, class, component, configurable, native
 use super::super::{Checksums, Extensions, Kind, RemoveError, Source, Unavailable};
 
 #[test]
-fn registrations_survive() {
+fn registrations_survive_restart() {
     let mut bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
@@ -21,7 +21,7 @@ fn registrations_survive() {
 }
 
 #[test]
-fn a_restart_does_not_undo_an_upload_or_a_removal() {
+fn restart_does_not_revert_an_upload_or_removal() {
     let mut bench = Bench::new();
     let f = bench.write("f.wasm", &component("demo.F", "1"));
     let g = bench.write("g.wasm", &component("demo.G", "1"));
@@ -42,15 +42,15 @@ fn a_restart_does_not_undo_an_upload_or_a_removal() {
     assert_eq!(bench.in_force("demo.G").as_deref(), Some("2"));
 }
 
-/// Its configuration cannot be deleted: a folder has its name.
+/// The configuration cannot be deleted, because a directory has taken its file name.
 #[test]
-fn a_removal_that_fails_removes_nothing() {
+fn failed_removal_changes_nothing() {
     let mut bench = Bench::new();
     bench.upload_with("demo.F", &configurable("demo.F", "1"), serde_json::json!({ "minutes": 5 })).unwrap();
     let configs = bench.options.folder.join("configs");
     let [file] = &*fs::read_dir(configs).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>()
     else {
-        panic!("one configuration is set")
+        panic!("expected one configuration file")
     };
     let kept = fs::read(file).unwrap();
     fs::remove_file(file).unwrap();
@@ -68,7 +68,7 @@ fn a_removal_that_fails_removes_nothing() {
 }
 
 #[test]
-fn a_withdrawn_file_stays_withdrawn() {
+fn class_of_deleted_file_stays_unregistered() {
     let mut bench = Bench::new();
     bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap();
     let path = bench.plugins().join("f.wasm");
@@ -79,7 +79,7 @@ fn a_withdrawn_file_stays_withdrawn() {
     assert!(bench.extensions.known_files().is_empty());
 }
 
-/// The class is listed with the reason, and cannot be called: its subscriptions wait.
+/// Asserts that the class is listed with the reason and cannot be called, which pauses its subscriptions.
 #[track_caller]
 fn not_loaded(bench: &Bench, because: &str) {
     let info = bench.extensions.info(&class("demo.F")).unwrap();
@@ -91,17 +91,17 @@ fn not_loaded(bench: &Bench, because: &str) {
 }
 
 #[test]
-fn a_damaged_artifact_is_not_run() {
+fn corrupt_artifact_is_not_loaded() {
     let mut bench = Bench::new();
     let sha256 = bench.upload("demo.F", &component("demo.F", "1")).unwrap().sha256;
     let kept = bench.options.folder.join("artifacts").join(&sha256);
     fs::write(&kept, component("demo.F", "2")).unwrap();
     bench.restart();
-    not_loaded(&bench, "is damaged");
+    not_loaded(&bench, "is corrupt");
     fs::remove_file(kept).unwrap();
     bench.restart();
-    not_loaded(&bench, "cannot be read");
-    // The same bytes once more are not "unchanged": they put it right.
+    not_loaded(&bench, "cannot read the stored artifact");
+    // Uploading the same bytes repairs the stored copy and is not reported as unchanged.
     assert!(!bench.upload("demo.F", &component("demo.F", "1")).unwrap().unchanged);
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
     bench.restart();
@@ -109,14 +109,14 @@ fn a_damaged_artifact_is_not_run() {
 }
 
 #[test]
-fn a_file_puts_right_what_is_damaged_of_it() {
+fn source_file_repairs_a_corrupt_stored_copy() {
     let mut bench = Bench::new();
     let file = bench.write("f.wasm", &component("demo.F", "1"));
     let sha256 = bench.extensions.register(Source::File(file.clone())).unwrap().sha256;
     fs::write(bench.options.folder.join("artifacts").join(&sha256), b"torn").unwrap();
     bench.restart();
-    not_loaded(&bench, "is damaged");
-    // The watcher hands over each file once at the start; this one is no news otherwise.
+    not_loaded(&bench, "is corrupt");
+    // The watcher registers each file once at startup. Normally an unchanged file would be skipped.
     assert!(!bench.extensions.register(Source::File(file.clone())).unwrap().unchanged);
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
     assert!(bench.extensions.register(Source::File(file)).unwrap().unchanged);
@@ -125,7 +125,7 @@ fn a_file_puts_right_what_is_damaged_of_it() {
 }
 
 #[test]
-fn what_broke_at_the_start_is_configured_again_when_it_is_called() {
+fn configure_failure_at_startup_is_retried_on_lookup() {
     let mut bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     bench.lines.breaks.store(true, Ordering::Relaxed);
@@ -137,7 +137,7 @@ fn what_broke_at_the_start_is_configured_again_when_it_is_called() {
 }
 
 #[test]
-fn a_native_library_that_is_no_longer_allowed_is_not_run() {
+fn library_removed_from_the_allow_list_is_not_loaded() {
     let mut bench = Bench::new();
     bench.drop_in("f.so", &native("demo.F", "1")).unwrap();
     let opened = bench.lines.opened.lock().0;
@@ -150,7 +150,7 @@ fn a_native_library_that_is_no_longer_allowed_is_not_run() {
 }
 
 #[test]
-fn what_a_crash_left_is_swept() {
+fn crash_leftovers_are_deleted() {
     let mut bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     let kept = bench.artifacts();
@@ -164,14 +164,14 @@ fn what_a_crash_left_is_swept() {
 }
 
 #[test]
-fn a_folder_that_weir_did_not_write_refuses_the_start_naming_the_file() {
+fn unreadable_record_fails_startup_and_names_the_file() {
     let bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     let folder = bench.options.folder.join("registrations");
     let path = fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
     let whole = fs::read_to_string(&path).unwrap();
     for (text, because) in [
-        (whole.replace("\"format\": 1", "\"format\": 2"), "its format is 2, this weir reads 1"),
+        (whole.replace("\"format\": 1", "\"format\": 2"), "unsupported format version 2; this weir reads version 1"),
         (whole[..whole.len() / 2].to_owned(), "EOF"),
     ] {
         fs::write(&path, text).unwrap();
@@ -183,7 +183,7 @@ fn a_folder_that_weir_did_not_write_refuses_the_start_naming_the_file() {
 }
 
 #[test]
-fn configurations_survive() {
+fn configurations_survive_restart() {
     let mut bench = Bench::new();
     bench.upload("demo.F", &configurable("demo.F", "1")).unwrap();
     bench.extensions.set_config(&class("demo.F"), serde_json::json!({ "minutes": 5 })).unwrap();

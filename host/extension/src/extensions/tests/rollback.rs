@@ -1,4 +1,4 @@
-//! Back to the version before: durably, and what was gone back from stays out until it is forced.
+//! Rollback tests. A rollback is persistent, and the rolled-back artifact is accepted again only by force.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use super::super::fixture::{Bench, artifact, class, component, configurable, nat
 use super::super::{ClassOptions, RegisterError, Registered, RollbackError, RolledBack, Source};
 use crate::builtin::Builtin;
 
-/// A bench with these versions of `demo.F` registered one after the other.
+/// Returns a registry in which these versions of `demo.F` were registered in order.
 fn with(versions: &[&str]) -> Bench {
     let bench = Bench::new();
     for version in versions {
@@ -29,28 +29,28 @@ fn forced(bench: &Bench, bytes: &[u8]) -> Result<Registered, RegisterError> {
     bench.extensions.register(source)
 }
 
-/// The bytes are refused, quietly.
+/// Asserts that the artifact is rejected as rolled back, without being loaded or recording an error.
 #[track_caller]
 fn not_taken(bench: &Bench, bytes: &[u8], version: &str) {
     let before = (bench.extensions.generation(), bench.lines.opened.lock().0);
     let error = bench.upload("demo.F", bytes).unwrap_err();
     assert!(matches!(error, RegisterError::TakenBack { .. }), "{error}");
     let says = error.to_string();
-    assert!(says.contains(&format!("demo.F: version {version} was taken back")), "{says}");
-    assert!(says.contains("unless it is forced (weir extension register FILE --force"), "{says}");
-    assert!(says.contains("by hand (a test)"), "{says}");
-    assert_eq!((bench.extensions.generation(), bench.lines.opened.lock().0), before, "nothing was opened");
+    assert!(says.contains(&format!("demo.F: version {version} was rolled back")), "{says}");
+    assert!(says.contains("to force it, run weir extension register FILE --force"), "{says}");
+    assert!(says.contains("(a test)"), "{says}");
+    assert_eq!((bench.extensions.generation(), bench.lines.opened.lock().0), before, "nothing was loaded");
     let info = bench.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.last_error, None, "who sends it again and again is no news");
+    assert_eq!(info.last_error, None, "repeated uploads record no error");
 }
 
 #[test]
-fn the_version_before_is_in_force_again_also_after_a_restart() {
+fn rollback_activates_previous_version_and_survives_restart() {
     let mut bench = with(&["1", "2", "3"]);
     let info = bench.extensions.info(&class("demo.F")).unwrap();
     let kept: Vec<&str> = info.kept.iter().map(|kept| kept.version.as_str()).collect();
     assert_eq!((kept, bench.artifacts().len()), (vec!["2", "1"], 3));
-    assert_eq!(info.kept[0].reason, "version 3 replaced it, from PUT from a test");
+    assert_eq!(info.kept[0].reason, "replaced by version 3 from PUT from a test");
     assert!(info.kept[0].until >= Some(info.kept[0].since));
 
     let rolled_back = roll_back(&bench).unwrap();
@@ -61,27 +61,27 @@ fn the_version_before_is_in_force_again_also_after_a_restart() {
         let info = bench.extensions.info(&class("demo.F")).unwrap();
         assert_eq!((info.sha256.clone(), info.versions_kept), (rolled_back.sha256.clone(), 1));
         assert_eq!(info.taken_back[0].sha256, rolled_back.from_sha256);
-        assert_eq!(info.taken_back[0].reason, "rolled back to version 2 by hand (a test)");
-        assert_eq!(bench.artifacts().len(), 2, "what was gone back from is deleted");
+        assert_eq!(info.taken_back[0].reason, "manually rolled back to version 2 (a test)");
+        assert_eq!(bench.artifacts().len(), 2, "the rolled-back artifact is deleted");
         not_taken(&bench, &component("demo.F", "3"), "3");
         bench.restart();
     }
 }
 
 #[test]
-fn a_build_is_named_by_its_digest_where_its_version_does_not_tell() {
+fn reason_includes_digest_when_versions_are_equal() {
     let bench = with(&["1"]);
     bench.upload("demo.F", &configurable("demo.F", "1")).unwrap();
     let sha256 = roll_back(&bench).unwrap().sha256;
     let info = bench.extensions.info(&class("demo.F")).unwrap();
     assert_eq!(
         info.taken_back[0].reason,
-        format!("rolled back to version 1, sha256 {sha256}, by hand (a test)")
+        format!("manually rolled back to version 1, sha256 {sha256} (a test)")
     );
 }
 
 #[test]
-fn each_rollback_goes_one_further_until_there_is_none() {
+fn repeated_rollbacks_stop_at_the_oldest_version() {
     let bench = with(&["1", "2", "3"]);
     roll_back(&bench).unwrap();
     roll_back(&bench).unwrap();
@@ -90,19 +90,20 @@ fn each_rollback_goes_one_further_until_there_is_none() {
     assert!(matches!(error, RollbackError::NoneBefore { .. }));
     assert!(
         error.to_string().contains(
-            "no version before 1 to go back to: what was taken back is none (plugins.keep-versions"
+            "no version before 1 is retained; rolled-back versions are not eligible (see \
+                 plugins.keep-versions"
         ),
         "{error}"
     );
     not_taken(&bench, &component("demo.F", "2"), "2");
     not_taken(&bench, &component("demo.F", "3"), "3");
     bench.upload("demo.F", &component("demo.F", "4")).unwrap();
-    assert_eq!(bench.in_force("demo.F").as_deref(), Some("4"), "other bytes are taken");
+    assert_eq!(bench.in_force("demo.F").as_deref(), Some("4"), "other artifacts are accepted");
     not_taken(&bench, &component("demo.F", "3"), "3");
 }
 
 #[test]
-fn what_is_not_registered_or_built_in_does_not_go_back() {
+fn unregistered_and_built_in_classes_cannot_be_rolled_back() {
     let bench = with(&[]);
     assert!(matches!(roll_back(&bench).unwrap_err(), RollbackError::Missing { .. }));
     bench.extensions.put_builtin(Builtin::filter(class("demo.F"), Vec::new(), |_| unreachable!()));
@@ -110,7 +111,7 @@ fn what_is_not_registered_or_built_in_does_not_go_back() {
 }
 
 #[test]
-fn what_was_taken_back_is_taken_once_it_may_use_more() {
+fn rolled_back_artifact_is_accepted_after_limits_change() {
     let mut bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
@@ -123,7 +124,7 @@ fn what_was_taken_back_is_taken_once_it_may_use_more() {
 }
 
 #[test]
-fn what_was_taken_back_comes_by_force() {
+fn rolled_back_artifact_is_accepted_by_force() {
     let bench = with(&["1", "2"]);
     roll_back(&bench).unwrap();
     not_taken(&bench, &component("demo.F", "2"), "2");
@@ -134,7 +135,7 @@ fn what_was_taken_back_comes_by_force() {
 }
 
 #[test]
-fn another_configuration_or_another_weir_may_take_it() {
+fn rolled_back_artifact_is_accepted_with_new_configuration_or_weir_version() {
     let mut bench = with(&["1", "2"]);
     roll_back(&bench).unwrap();
     let with_config = bench.upload_with("demo.F", &component("demo.F", "2"), json!({ "limit": 1 }));
@@ -153,7 +154,7 @@ fn another_configuration_or_another_weir_may_take_it() {
 }
 
 #[test]
-fn the_drop_folder_does_not_bring_it_back() {
+fn plugin_directory_does_not_reactivate_a_rolled_back_artifact() {
     for (name, artifact) in [("f.wasm", component as fn(&str, &str) -> Vec<u8>), ("f.so", native)] {
         let mut bench = Bench::new();
         let path = bench.write(name, &artifact("demo.F", "1"));
@@ -165,11 +166,11 @@ fn the_drop_folder_does_not_bring_it_back() {
             assert!(matches!(error, RegisterError::TakenBack { .. }), "{error}");
             let refused = bench.extensions.refused();
             assert_eq!((refused.len(), &refused[0].path), (1, &path));
-            assert!(refused[0].reason.contains("version 2 was taken back"), "{refused:?}");
+            assert!(refused[0].reason.contains("version 2 was rolled back"), "{refused:?}");
             assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
             bench.restart();
         }
-        // Who deletes the bad file does not mean the good version, which it held once.
+        // Deleting the bad file must not remove the good version that it contained earlier.
         fs::remove_file(&path).unwrap();
         assert_eq!(bench.extensions.file_gone(&path), []);
         bench.restart();
@@ -182,7 +183,7 @@ fn the_drop_folder_does_not_bring_it_back() {
 }
 
 #[test]
-fn a_file_that_holds_the_version_before_is_its_source_again() {
+fn file_with_the_previous_version_becomes_its_source_again() {
     let bench = Bench::new();
     let path = bench.write("f.wasm", &component("demo.F", "1"));
     bench.extensions.register(Source::File(path.clone())).unwrap();
@@ -195,7 +196,7 @@ fn a_file_that_holds_the_version_before_is_its_source_again() {
 }
 
 #[test]
-fn a_waiting_file_is_taken_with_another_configuration() {
+fn rolled_back_file_is_accepted_after_configuration_change() {
     let bench = Bench::new();
     bench.drop_in("f.wasm", &component("demo.F", "1")).unwrap();
     let path = bench.plugins().join("f.wasm");
@@ -208,7 +209,7 @@ fn a_waiting_file_is_taken_with_another_configuration() {
     assert!(bench.extensions.refused().is_empty());
 }
 
-/// A component that needs `{"hours": <a number>}`.
+/// Returns a fake component that requires `{"hours": <integer>}`.
 fn of_hours(version: &str) -> Vec<u8> {
     let schema = json!({
         "type": "object", "required": ["hours"], "additionalProperties": false,
@@ -218,7 +219,7 @@ fn of_hours(version: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_configuration_comes_back_where_the_later_one_is_not_taken() {
+fn rollback_restores_configuration_if_the_newer_one_is_rejected() {
     let mut bench = Bench::new();
     bench.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 5 })).unwrap();
     bench.upload_with("demo.F", &configurable("demo.F", "2"), json!({ "minutes": 6 })).unwrap();
@@ -229,18 +230,18 @@ fn a_configuration_comes_back_where_the_later_one_is_not_taken() {
         assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
         bench.restart();
     }
-    assert!(!roll_back(&bench).unwrap().configuration_too, "the one of now is taken, and stays");
+    assert!(!roll_back(&bench).unwrap().configuration_too, "the current configuration is accepted and retained");
     assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
 }
 
 #[test]
-fn what_cannot_go_back_stays_in_force() {
+fn failed_rollback_leaves_the_active_version() {
     let bench = with(&["1", "2"]);
     let first = &bench.extensions.info(&class("demo.F")).unwrap().kept[0].sha256;
     fs::write(bench.options.folder.join("artifacts").join(first), b"rot").unwrap();
     let error = roll_back(&bench).unwrap_err();
-    assert!(error.to_string().contains("cannot go back to version 1: its artifact"), "{error}");
-    assert!(error.to_string().contains("is damaged"), "{error}");
+    assert!(error.to_string().contains("cannot roll back demo.F to version 1: the stored artifact"), "{error}");
+    assert!(error.to_string().contains("is corrupt"), "{error}");
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
 
     let bench = Bench::with(|options| {
@@ -254,7 +255,7 @@ fn what_cannot_go_back_stays_in_force() {
 }
 
 #[test]
-fn a_configuration_of_the_file_is_not_changed_by_going_back() {
+fn rollback_does_not_change_a_file_configuration() {
     let mut bench = Bench::new();
     bench.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 5 })).unwrap();
     bench.upload_with("demo.F", &of_hours("2"), json!({ "hours": 1 })).unwrap();
@@ -263,6 +264,6 @@ fn a_configuration_of_the_file_is_not_changed_by_going_back() {
         options.classes.insert(class("demo.F"), ClassOptions { limits: options.limits, config });
     });
     let error = roll_back(&bench).unwrap_err();
-    assert!(error.to_string().contains("cannot go back to version 1: demo.F does not take its"), "{error}");
+    assert!(error.to_string().contains("cannot roll back demo.F to version 1: demo.F rejects its"), "{error}");
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
 }

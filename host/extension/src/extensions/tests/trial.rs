@@ -1,4 +1,4 @@
-//! The trial of a new version: passed, or back to the last good one by itself.
+//! Trial tests. A new version either passes or is automatically rolled back to the last good version.
 
 use serde_json::json;
 
@@ -7,11 +7,11 @@ use super::super::trial::shift_of_rejects;
 use super::super::{Counts, ExtensionInfo, Kind, RegisterError, Source, Trial};
 use crate::filter::{Broke, BrokeKind};
 
-/// A bench with version 1 in force and version 2 on trial.
+/// Returns a registry in which version 2 has replaced version 1 and is on trial.
 fn with_two() -> Bench {
     let bench = Bench::new();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
-    assert!(trial(&bench).is_none(), "a first version has nothing to go back to");
+    assert!(trial(&bench).is_none(), "the first version has no rollback target");
     bench.upload("demo.F", &component("demo.F", "2")).unwrap();
     bench
 }
@@ -28,7 +28,7 @@ fn trap() -> Broke {
     Broke { kind: BrokeKind::Trap, reason: "unreachable".to_owned() }
 }
 
-/// Counts, and waits until the version is in force that is then to be, without a trial.
+/// Records results, waits for the trial to end, and asserts that `version` is active.
 #[track_caller]
 fn ends_with(bench: &Bench, verdicts: u64, broke: u64, version: &str) {
     let changes = Changes::of(&bench.extensions);
@@ -38,7 +38,7 @@ fn ends_with(bench: &Bench, verdicts: u64, broke: u64, version: &str) {
 }
 
 #[test]
-fn a_lister_is_tried_over_a_tenth_as_many_listings() {
+fn lister_trial_is_a_tenth_as_long() {
     let lister = |version: &str| {
         artifact("\0asm", &json!({ "class": "demo.L", "version": version, "kinds": ["lister"] }))
     };
@@ -55,11 +55,11 @@ fn a_lister_is_tried_over_a_tenth_as_many_listings() {
         changes.until("the end of the trial", || info().trial.is_none());
         assert_eq!(info().version, then, "{version}");
     }
-    assert!(info().taken_back[0].reason.starts_with("it broke on 1 of its first 10 listings"));
+    assert!(info().taken_back[0].reason.starts_with("failed on 1 of its first 10 listings"));
 }
 
 #[test]
-fn what_breaks_too_often_is_taken_back_for_good() {
+fn version_that_fails_too_often_is_rolled_back_permanently() {
     let mut bench = with_two();
     ends_with(&bench, 98, 2, "1");
     assert_eq!(bench.extensions.taken_back(), 1);
@@ -68,7 +68,8 @@ fn what_breaks_too_often_is_taken_back_for_good() {
         assert_eq!((taken_back.len(), taken_back[0].version.as_str()), (1, "2"));
         assert_eq!(
             taken_back[0].reason,
-            "it broke on 2 of its first 100 messages, on which version 1 did not; the last time: trap: unreachable"
+            "failed on 2 of its first 100 messages, which version 1 handled; last failure: trap: \
+                 unreachable"
         );
         let error = bench.upload("demo.F", &component("demo.F", "2")).unwrap_err();
         assert!(matches!(error, RegisterError::TakenBack { .. }), "{error}");
@@ -78,14 +79,14 @@ fn what_breaks_too_often_is_taken_back_for_good() {
 }
 
 #[test]
-fn what_does_not_come_back_from_a_call_is_taken_back_at_once() {
+fn version_that_hangs_is_rolled_back_immediately() {
     let bench = with_two();
     let changes = Changes::of(&bench.extensions);
     trial(&bench).unwrap().stays_away();
     changes.until("the end of the trial", || info(&bench).trial.is_none());
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"));
-    assert_eq!(info(&bench).taken_back[0].reason, "it did not come back from a call");
-    // Nor does it judge what its successor breaks on.
+    assert_eq!(info(&bench).taken_back[0].reason, "a call did not return");
+    // A version with a hung call cannot be the fallback for its successor.
     let configured = bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap();
     configured.stays_away();
     assert_eq!(info(&bench).counts.calls_away, 1);
@@ -95,7 +96,7 @@ fn what_does_not_come_back_from_a_call_is_taken_back_at_once() {
 }
 
 #[test]
-fn what_breaks_seldom_passes() {
+fn version_that_rarely_fails_passes() {
     let mut bench = with_two();
     let on_trial = info(&bench).trial.unwrap();
     assert_eq!((on_trial.last_good.as_str(), on_trial.messages), ("1", 1000));
@@ -104,11 +105,11 @@ fn what_breaks_seldom_passes() {
     ends_with(&bench, 10, 10, "2");
     assert_eq!((bench.extensions.taken_back(), info(&bench).versions_kept), (0, 1));
     bench.restart();
-    assert!(info(&bench).trial.is_none(), "it has passed");
+    assert!(info(&bench).trial.is_none(), "the trial was passed");
 }
 
 #[test]
-fn a_few_messages_say_nothing() {
+fn no_rollback_before_the_minimum_message_count() {
     let bench = with_two();
     let on_trial = trial(&bench).unwrap();
     on_trial.count(0, 99, Some(&trap()));
@@ -118,26 +119,26 @@ fn a_few_messages_say_nothing() {
 }
 
 #[test]
-fn a_restart_begins_the_trial_anew() {
+fn restart_resets_the_trial() {
     let mut bench = with_two();
     trial(&bench).unwrap().count(0, 99, Some(&trap()));
     bench.restart();
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
-    assert!(trial(&bench).unwrap().last_good().is_some(), "it is kept warm again");
+    assert!(trial(&bench).unwrap().last_good().is_some(), "the last good version is loaded again");
     assert_eq!(info(&bench).trial.unwrap().judged, 0);
     ends_with(&bench, 0, 100, "1");
 }
 
 #[test]
-fn the_last_good_one_is_the_last_that_passed() {
+fn last_good_version_is_the_last_that_passed() {
     let bench = Bench::with(|options| options.keep_versions = 1);
     for version in ["1", "2", "3"] {
         bench.upload("demo.F", &component("demo.F", version)).unwrap();
     }
     let kept: Vec<String> = info(&bench).kept.into_iter().map(|kept| kept.version).collect();
-    assert_eq!(kept, ["1"], "before the newest, whatever the number that is kept");
+    assert_eq!(kept, ["1"], "the last good version is retained in preference to a newer one");
     ends_with(&bench, 0, 100, "1");
-    // Sent again while another is on trial, it needs none.
+    // Registering the last good version during another version's trial needs no trial.
     bench.upload("demo.F", &component("demo.F", "4")).unwrap();
     bench.upload("demo.F", &component("demo.F", "1")).unwrap();
     assert!(trial(&bench).is_none());
@@ -145,7 +146,7 @@ fn the_last_good_one_is_the_last_that_passed() {
 }
 
 #[test]
-fn one_that_has_judged_enough_without_breaking_is_good_though_its_trial_goes_on() {
+fn version_past_the_minimum_without_failures_counts_as_good() {
     let mut bench = with_two();
     trial(&bench).unwrap().count(100, 0, None);
     bench.upload("demo.F", &component("demo.F", "3")).unwrap();
@@ -155,7 +156,7 @@ fn one_that_has_judged_enough_without_breaking_is_good_though_its_trial_goes_on(
 }
 
 #[test]
-fn a_swap_ends_the_trial_before_it() {
+fn swap_ends_the_running_trial() {
     let bench = with_two();
     let before = trial(&bench).unwrap();
     bench.upload("demo.F", &component("demo.F", "3")).unwrap();
@@ -165,7 +166,7 @@ fn a_swap_ends_the_trial_before_it() {
 }
 
 #[test]
-fn what_is_forced_is_not_tried() {
+fn forced_version_has_no_trial() {
     let bench = with_two();
     ends_with(&bench, 0, 100, "1");
     let mut source = upload("demo.F", &component("demo.F", "2"));
@@ -178,7 +179,7 @@ fn what_is_forced_is_not_tried() {
 }
 
 #[test]
-fn without_messages_or_versions_there_are_no_trials() {
+fn trials_are_disabled_without_messages_or_previous_versions() {
     for (messages, keep_versions) in [(0, 2), (1000, 0)] {
         let bench = Bench::with(|options| {
             options.trial.messages = messages;
@@ -191,7 +192,7 @@ fn without_messages_or_versions_there_are_no_trials() {
 }
 
 #[test]
-fn the_last_good_one_keeps_what_it_was_good_with() {
+fn last_good_version_keeps_its_configuration() {
     let bench = Bench::new();
     let minutes = |n: u32| json!({ "minutes": n });
     bench.upload_with("demo.F", &configurable("demo.F", "1"), minutes(1)).unwrap();
@@ -201,7 +202,7 @@ fn the_last_good_one_keeps_what_it_was_good_with() {
     assert_eq!(last_good(), good);
     bench.extensions.set_config(&class("demo.F"), minutes(3)).unwrap();
     assert_eq!(last_good(), good);
-    // What it does not take does not come along when it comes back.
+    // A rollback also reverts a configuration that the last good version rejects.
     bench.extensions.set_config(&class("demo.F"), json!({ "hours": 1 })).unwrap();
     assert_eq!(last_good(), good);
     ends_with(&bench, 0, 100, "1");
@@ -209,11 +210,11 @@ fn the_last_good_one_keeps_what_it_was_good_with() {
 }
 
 #[test]
-fn a_version_and_a_configuration_that_are_new_are_tried_one_after_the_other() {
+fn new_version_and_new_configuration_get_consecutive_trials() {
     let changes = |bench: &Bench| Changes::of(&bench.extensions);
     let breaks = |bench: &Bench| trial(bench).unwrap().count(0, 100, Some(&trap()));
     let config = |bench: &Bench| info(bench).config.unwrap()["minutes"].as_u64().unwrap();
-    // Either comes first, or both at once.
+    // Change the configuration first, the version first, or both together.
     let orders: [fn(&Bench); 3] = [
         |bench| {
             bench.extensions.set_config(&class("demo.F"), json!({ "minutes": 2 })).unwrap();
@@ -236,24 +237,24 @@ fn a_version_and_a_configuration_that_are_new_are_tried_one_after_the_other() {
         assert!(!info(&bench).trial.unwrap().of_configuration);
         let seen = changes(&bench);
         breaks(&bench);
-        seen.until("the version before", || info(&bench).version == "1");
-        assert_eq!(config(&bench), 2, "nothing has been said against it yet");
+        seen.until("the previous version", || info(&bench).version == "1");
+        assert_eq!(config(&bench), 2, "the new configuration has not failed yet");
         assert!(info(&bench).trial.unwrap().of_configuration);
         if configuration_is_bad {
             breaks(&bench);
         } else {
             trial(&bench).unwrap().count(1000, 0, None);
         }
-        seen.until("the end of both", || info(&bench).trial.is_none());
+        seen.until("the end of both trials", || info(&bench).trial.is_none());
         assert_eq!(config(&bench), if configuration_is_bad { 1 } else { 2 });
-        // It was not tried with this one.
+        // Version 2 is accepted again only with a configuration other than the one that it failed with.
         let again = bench.upload("demo.F", &component("demo.F", "2"));
         assert_eq!(again.is_ok(), configuration_is_bad);
     }
 }
 
 #[test]
-fn a_restart_begins_the_trial_of_a_configuration_anew() {
+fn restart_resets_a_configuration_trial() {
     for is_bad in [true, false] {
         let mut bench = Bench::new();
         let minutes = |n: u32| json!({ "minutes": n });
@@ -269,12 +270,12 @@ fn a_restart_begins_the_trial_of_a_configuration_anew() {
         seen.until("the end of the trial", || info(&bench).trial.is_none());
         bench.restart();
         assert_eq!(info(&bench).config, Some(minutes(if is_bad { 1 } else { 2 })));
-        assert!(info(&bench).trial.is_none(), "it has ended");
+        assert!(info(&bench).trial.is_none(), "the trial has ended");
     }
 }
 
 #[test]
-fn what_was_counted_with_one_configuration_says_nothing_of_another() {
+fn configuration_change_resets_the_trial_counts() {
     let bench = with_two();
     trial(&bench).unwrap().count(0, 60, Some(&trap()));
     bench.extensions.set_config(&class("demo.F"), json!({ "minutes": 2 })).unwrap();
@@ -284,7 +285,7 @@ fn what_was_counted_with_one_configuration_says_nothing_of_another() {
     ends_with_configuration(&bench, 90, 10, "1", true);
 }
 
-/// As [`ends_with`], where the configuration is tried after the version.
+/// Like [`ends_with`], for a version trial that is followed by a configuration trial.
 #[track_caller]
 fn ends_with_configuration(bench: &Bench, verdicts: u64, broke: u64, version: &str, is_tried: bool) {
     let changes = Changes::of(&bench.extensions);
@@ -294,10 +295,10 @@ fn ends_with_configuration(bench: &Bench, verdicts: u64, broke: u64, version: &s
 }
 
 #[test]
-fn a_configuration_is_not_good_because_its_version_has_gone() {
+fn configuration_trial_outlives_the_version_it_came_with() {
     let minutes = |n: u32| json!({ "minutes": n });
     let set = |bench: &Bench, n: u32| bench.extensions.set_config(&class("demo.F"), minutes(n)).unwrap();
-    // The last good version comes back while the configuration is new.
+    // The last good version is registered again while the configuration is still unproven.
     let bench = Bench::new();
     bench.upload_with("demo.F", &component("demo.F", "1"), minutes(1)).unwrap();
     bench.upload_with("demo.F", &component("demo.F", "2"), minutes(2)).unwrap();
@@ -306,7 +307,7 @@ fn a_configuration_is_not_good_because_its_version_has_gone() {
     ends_with(&bench, 0, 100, "1");
     assert_eq!(info(&bench).config, Some(minutes(1)));
 
-    // Somebody goes back by hand while it is on trial.
+    // The operator rolls back manually during a configuration trial.
     bench.upload("demo.F", &component("demo.F", "3")).unwrap();
     ends_with(&bench, 1000, 0, "3");
     set(&bench, 2);
@@ -315,7 +316,7 @@ fn a_configuration_is_not_good_because_its_version_has_gone() {
     assert!(info(&bench).trial.is_none());
 }
 
-/// A bench whose version has minutes 1, and minutes 2 on trial.
+/// Returns a registry in which `minutes` was changed from 1 to 2 and the change is on trial.
 fn with_two_configurations() -> Bench {
     let bench = Bench::new();
     bench.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 1 })).unwrap();
@@ -325,7 +326,7 @@ fn with_two_configurations() -> Bench {
 }
 
 #[test]
-fn a_configuration_that_breaks_too_often_is_taken_back() {
+fn configuration_that_fails_too_often_is_rolled_back() {
     let mut bench = with_two_configurations();
     let on_trial = trial(&bench).unwrap();
     let in_force = || bench.extensions.configured(&class("demo.F"), Kind::Filter, None).unwrap().id();
@@ -333,25 +334,26 @@ fn a_configuration_that_breaks_too_often_is_taken_back() {
     assert_ne!(before, in_force());
     let own = json!({ "minutes": 7 });
     let others = bench.extensions.on_trial(&class("demo.F"), Kind::Filter, Some(&own)).unwrap().1;
-    assert!(others.is_none(), "who has a configuration of its own is not concerned");
+    assert!(others.is_none(), "a binding with its own configuration is not part of the trial");
     ends_with(&bench, 98, 2, "1");
     assert_eq!((in_force(), bench.extensions.taken_back()), (before, 1));
     let reason = info(&bench).last_error.unwrap();
-    let said = "its configuration was taken back: it broke on 2 of its first 100 messages, on which the one before did not";
+    let said = "the configuration was rolled back: failed on 2 of its first 100 messages, which the previous \
+         configuration handled";
     assert!(reason.starts_with(said), "{reason}");
     bench.restart();
     assert_eq!(info(&bench).config, Some(json!({ "minutes": 1 })));
 }
 
 #[test]
-fn a_configuration_that_works_stays() {
+fn working_configuration_passes_its_trial() {
     let bench = with_two_configurations();
     assert!(info(&bench).trial.unwrap().of_configuration);
-    // The one before is still the last good one.
+    // The original configuration is still the last good one.
     let good = trial(&bench).unwrap().last_good().unwrap().id();
     bench.extensions.set_config(&class("demo.F"), json!({ "minutes": 3 })).unwrap();
     assert_eq!(trial(&bench).unwrap().last_good().unwrap().id(), good);
-    // Who says it again does not begin it anew.
+    // Setting the same configuration again does not restart the trial.
     trial(&bench).unwrap().count(500, 0, None);
     bench.extensions.set_config(&class("demo.F"), json!({ "minutes": 3 })).unwrap();
     assert_eq!(info(&bench).trial.unwrap().judged, 500);
@@ -359,16 +361,16 @@ fn a_configuration_that_works_stays() {
     assert_eq!(info(&bench).config, Some(json!({ "minutes": 3 })));
     for (n, is_tried) in [(4, true), (3, false)] {
         bench.extensions.set_config(&class("demo.F"), json!({ "minutes": n })).unwrap();
-        assert_eq!(trial(&bench).is_some(), is_tried, "back by hand, there is nothing to try");
+        assert_eq!(trial(&bench).is_some(), is_tried, "returning to the last good configuration needs no trial");
     }
 }
 
 #[test]
-fn another_rate_of_rejects_is_worth_a_warning_and_no_more() {
+fn detects_large_changes_in_reject_rate() {
     let counts = |messages, rejected| Counts { messages, rejected, ..Counts::default() };
     assert_eq!(shift_of_rejects(&counts(1000, 500), &counts(100, 100), 100), Some([0.5, 1.0]));
     assert_eq!(shift_of_rejects(&counts(1000, 500), &counts(100, 0), 100), Some([0.5, 0.0]));
-    assert_eq!(shift_of_rejects(&counts(1000, 500), &counts(100, 60), 100), None, "about as before");
-    assert_eq!(shift_of_rejects(&counts(1000, 500), &counts(99, 99), 100), None, "too few to tell");
-    assert_eq!(shift_of_rejects(&counts(0, 0), &counts(100, 100), 1), None, "nothing to compare with");
+    assert_eq!(shift_of_rejects(&counts(1000, 500), &counts(100, 60), 100), None, "a small change");
+    assert_eq!(shift_of_rejects(&counts(1000, 500), &counts(99, 99), 100), None, "too few messages");
+    assert_eq!(shift_of_rejects(&counts(0, 0), &counts(100, 100), 1), None, "no baseline");
 }
