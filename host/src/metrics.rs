@@ -62,11 +62,7 @@ impl Metrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let pulsar = registry.sub_registry_with_prefix("weir_pulsar");
         pulsar.register("connections", "Open connections", self.connections.clone());
-        pulsar.register(
-            "connections_opened",
-            "Connections opened",
-            self.connections_opened.clone(),
-        );
+        pulsar.register("connections_opened", "Connections opened", self.connections_opened.clone());
         pulsar.register(
             "connections_refused",
             "Connections rejected because of the connection limit",
@@ -105,8 +101,16 @@ impl Metrics {
             self.rocketmq_registrations.clone(),
         );
         let weir = registry.sub_registry_with_prefix("weir");
-        weir.register("published_messages", "Messages published and persisted", self.published_messages.clone());
-        weir.register("published_bytes", "Bytes of published messages, as stored", self.published_bytes.clone());
+        weir.register(
+            "published_messages",
+            "Messages published and persisted",
+            self.published_messages.clone(),
+        );
+        weir.register(
+            "published_bytes",
+            "Bytes of published messages, as stored",
+            self.published_bytes.clone(),
+        );
         weir.register("delivered_messages", "Messages sent to consumers", self.delivered_messages.clone());
         weir.register("delivered_bytes", "Bytes of messages sent to consumers", self.delivered_bytes.clone());
         weir.register("listings", "Topic listings served", self.listings.clone());

@@ -451,8 +451,11 @@ async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Liste
     let filter_server = &config.listen.rocketmq_filter_server;
     rocketmq::Listeners::bind(name_server, broker, filter_server).await.map(Some).map_err(
         |(key, address, error)| {
-            let second =
-                if key == "listen.rocketmq-broker" { " (the broker also listens two ports lower)" } else { "" };
+            let second = if key == "listen.rocketmq-broker" {
+                " (the broker also listens two ports lower)"
+            } else {
+                ""
+            };
             anyhow::Error::from(error).context(format!(
                 "{key}: cannot listen on {address}{second}; is another weir or RocketMQ running? \
                      (choose another address with --set {key}=HOST:PORT, or disable RocketMQ by leaving \
@@ -464,8 +467,10 @@ async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Liste
 
 async fn bind(key: &str, address: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| {
-        format!("{key}: cannot listen on {address}; is another weir running? (choose another address with \
-             --set {key}=HOST:PORT)")
+        format!(
+            "{key}: cannot listen on {address}; is another weir running? (choose another address with \
+             --set {key}=HOST:PORT)"
+        )
     })
 }
 

@@ -158,7 +158,10 @@ impl<'a> Topics<'a> {
     /// Fails if the number of names exceeds the host's limit or a name contains a line feed.
     pub fn named<N: AsRef<str>>(&self, names: &[N]) -> Result<Set<'a>, Error> {
         if let Some(bad) = names.iter().find(|n| n.as_ref().contains('\n')) {
-            return Err(Error::new(format_args!("invalid topic name {:?}: it contains a line feed", bad.as_ref())));
+            return Err(Error::new(format_args!(
+                "invalid topic name {:?}: it contains a line feed",
+                bad.as_ref()
+            )));
         }
         let mut joined = String::new();
         for (i, name) in names.iter().enumerate() {

@@ -38,7 +38,10 @@ fn check(wit: &str, world: &str, file: &str) {
         std::fs::write(&path, &encoded).unwrap();
     }
     let held = std::fs::read(&path).unwrap();
-    assert!(held == encoded, "{file} does not match wit/weir.wit; run the test with WEIR_BLESS=1 to regenerate it");
+    assert!(
+        held == encoded,
+        "{file} does not match wit/weir.wit; run the test with WEIR_BLESS=1 to regenerate it"
+    );
 }
 
 #[test]

@@ -82,7 +82,10 @@ fn pulsar() -> Option<Server> {
 impl Server {
     fn resident(&self) -> f64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("the server is running");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the process status has VmRSS (Linux only)");
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .expect("the process status has VmRSS (Linux only)");
         line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1024.0
     }
 }
@@ -143,8 +146,10 @@ impl Load {
     fn entries(&self) -> Vec<Vec<u8>> {
         let payload = vec![b'x'; self.size];
         let batch = |properties| {
-            let messages =
-                vec![(properties, payload.as_slice()); usize::try_from(self.messages).expect("the batch size fits in usize")];
+            let messages = vec![
+                (properties, payload.as_slice());
+                usize::try_from(self.messages).expect("the batch size fits in usize")
+            ];
             batch_entry_with("p", 0, properties, &messages)
         };
         let properties = (0..10).map(|n| if n == 9 { PASSING } else { OTHERS });

@@ -144,7 +144,8 @@ fn pull_all(server: SocketAddr, queue: i64, by: By) -> usize {
     let mut request = frame(header.as_bytes(), b"");
     // The header follows the two length fields.
     let place = 8 + header.find(OFFSET).expect("the header contains the placeholder");
-    let mut socket = BufReader::with_capacity(1 << 18, TcpStream::connect(server).expect("the server is listening"));
+    let mut socket =
+        BufReader::with_capacity(1 << 18, TcpStream::connect(server).expect("the server is listening"));
     socket.get_ref().set_nodelay(true).expect("TCP_NODELAY can be set");
     let (mut next, mut passed, mut answer) = (0, 0, Vec::new());
     while next < end {

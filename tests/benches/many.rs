@@ -179,7 +179,10 @@ fn measure() -> Option<bool> {
         let judged = rejected(&weir, &names);
         assert!(judged > 0, "invalid measurement: the expensive filter evaluated no messages");
         // The backlog grows with each round.
-        assert!(judged < 4 * flooded || n < ROUNDS / 2, "invalid measurement: the expensive filter finished its backlog");
+        assert!(
+            judged < 4 * flooded || n < ROUNDS / 2,
+            "invalid measurement: the expensive filter finished its backlog"
+        );
         costly_rates.push(judged as f64 / (ROUND + SILENCE).as_secs_f64());
         drop(again);
         // An uncounted round lets their pending evaluations finish.

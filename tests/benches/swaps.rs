@@ -70,7 +70,11 @@ fn take(consumer: &mut Connection, expected: u64) {
     // The entry starts with the magic number, the checksum and the metadata size.
     let size = received.entry[6..10].iter().fold(0, |size, byte| size << 8 | usize::from(*byte));
     let metadata = Message::read(&received.entry[10..10 + size]).expect("the entry has valid metadata");
-    assert_eq!((metadata.int(2), metadata.int(11)), (Some(expected), Some(BATCH)), "a batch was lost or duplicated");
+    assert_eq!(
+        (metadata.int(2), metadata.int(11)),
+        (Some(expected), Some(BATCH)),
+        "a batch was lost or duplicated"
+    );
     let id = received.body.message(2).expect("the message has an ID");
     let id = Fields::new().int(1, id.int(1).unwrap_or(0)).int(2, id.int(2).unwrap_or(0)).done();
     consumer.send(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id));
@@ -106,7 +110,9 @@ impl Ends {
         let time = thread::scope(|scope| {
             let publishing = scope.spawn(|| {
                 let told = sender;
-                publish(producer, sequence, &enough, &|next| told.send(next).expect("the consumer is running"))
+                publish(producer, sequence, &enough, &|next| {
+                    told.send(next).expect("the consumer is running")
+                })
             });
             scope.spawn(move || sent.iter().for_each(|next| take(consumer, next - 1)));
             work();

@@ -67,7 +67,8 @@ fn free() -> SocketAddr {
         // Each test process starts at a different position in the range.
         let nth = std::process::id() * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
         let places = (PORTS.end - PORTS.start) / 4;
-        let port = u16::try_from(PORTS.start + 2 + nth % places * 4).expect("the range contains only valid ports");
+        let port =
+            u16::try_from(PORTS.start + 2 + nth % places * 4).expect("the range contains only valid ports");
         let bound = [port, port - 2, port + 1].map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
         bound.into_iter().collect::<Result<Vec<_>, _>>()?;
         Ok::<_, std::io::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
@@ -205,7 +206,8 @@ impl Cluster {
         fs::write(&file, config).expect("the configuration is written");
         // 4.2.0 loads its logging configuration by name and does not start without it.
         let quiet = "<configuration><root level=\"OFF\"/></configuration>";
-        fs::write(conf.join(format!("logback_{what}.xml")), quiet).expect("the logging configuration is written");
+        fs::write(conf.join(format!("logback_{what}.xml")), quiet)
+            .expect("the logging configuration is written");
         let log = fs::File::create(&logs).expect("the log file is created");
         let mut command = Command::new("java");
         command.args(&self.options);

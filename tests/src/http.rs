@@ -140,7 +140,8 @@ pub fn read_answer(stream: TcpStream) -> io::Result<Answer> {
         _ if chunked => loop {
             line.clear();
             input.read_line(&mut line)?;
-            let size = usize::from_str_radix(line.trim(), 16).map_err(|_not_hex| broken("invalid chunk size"))?;
+            let size =
+                usize::from_str_radix(line.trim(), 16).map_err(|_not_hex| broken("invalid chunk size"))?;
             let mut chunk = vec![0; size + 2];
             input.read_exact(&mut chunk)?;
             if size == 0 {

@@ -149,7 +149,8 @@ pub fn admin_tool(at: &impl NameServer, arguments: &[&str]) -> Option<String> {
     let configuration = home.path().join("conf");
     std::fs::create_dir(&configuration).expect("the configuration directory is created");
     let nothing = "<configuration><root level=\"OFF\"/></configuration>";
-    std::fs::write(configuration.join("logback_tools.xml"), nothing).expect("the logging configuration is written");
+    std::fs::write(configuration.join("logback_tools.xml"), nothing)
+        .expect("the logging configuration is written");
     let output = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"])
         .arg(format!("-Drocketmq.home.dir={}", home.path().display()))

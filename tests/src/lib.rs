@@ -51,7 +51,10 @@ use std::path::{Path, PathBuf};
 pub fn target() -> PathBuf {
     let test = std::env::current_exe().expect("the test binary has a path");
     // target/debug/deps/it-0123
-    test.ancestors().nth(3).expect("Cargo puts test binaries three levels below the target directory").to_owned()
+    test.ancestors()
+        .nth(3)
+        .expect("Cargo puts test binaries three levels below the target directory")
+        .to_owned()
 }
 
 /// Returns the workspace directory.

@@ -65,7 +65,10 @@ impl Frames {
     fn position(&self) -> Fields {
         let length = self.frame[..4].iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
         let command = Message::read(&self.frame[4..4 + length]).expect("the frame contains a command");
-        let id = command.message(kind::MESSAGE).and_then(|message| message.message(2)).expect("the message has an ID");
+        let id = command
+            .message(kind::MESSAGE)
+            .and_then(|message| message.message(2))
+            .expect("the message has an ID");
         Fields::new().int(1, id.int(1).unwrap_or(0)).int(2, id.int(2).unwrap_or(0))
     }
 }
@@ -150,7 +153,11 @@ pub fn consume(address: SocketAddr, topic: &str, subscription: &str, count: u64,
         if used * 2 >= permits || n == count {
             ask(std::mem::take(&mut used));
             let all = Fields::new().int(1, 1).int(2, 1).bytes(3, frames.position().done());
-            frames.from.get_ref().write_all(&crate::pulsar::frame(kind::ACK, all)).expect("the write succeeds");
+            frames
+                .from
+                .get_ref()
+                .write_all(&crate::pulsar::frame(kind::ACK, all))
+                .expect("the write succeeds");
         }
     }
     begun.elapsed()
@@ -185,7 +192,8 @@ impl Ends {
     /// Panics if a message does not arrive.
     pub fn times(&mut self, time: Duration, pause: Duration, properties: &[(&str, &str)]) -> Vec<Duration> {
         let base = Instant::now();
-        let count = u64::try_from(time.as_micros() / pause.as_micros()).expect("the message count fits in u64");
+        let count =
+            u64::try_from(time.as_micros() / pause.as_micros()).expect("the message count fits in u64");
         let first = self.sequence;
         self.sequence += count;
         let Self { producer, consumer, .. } = self;
@@ -194,7 +202,8 @@ impl Ends {
                 for n in first..first + count {
                     let due = pause * u32::try_from(n - first).expect("the message count fits in u32");
                     thread::park_timeout(due.saturating_sub(base.elapsed()));
-                    let sent = u64::try_from(base.elapsed().as_nanos()).expect("the elapsed time fits in u64");
+                    let sent =
+                        u64::try_from(base.elapsed().as_nanos()).expect("the elapsed time fits in u64");
                     // 100 bytes, as in the other benchmark scenarios.
                     let payload = [vec![b'x'; 92], sent.to_be_bytes().to_vec()].concat();
                     let message = entry("p", n, properties, &payload);

@@ -330,8 +330,9 @@ fn properties_of(producer: &str, sequence: u64, properties: &[(&str, &str)]) -> 
 pub fn entry_of(metadata: Fields, payload: &[u8]) -> Vec<u8> {
     let metadata = metadata.done();
     let mut checked = Vec::new();
-    checked
-        .extend_from_slice(&u32::try_from(metadata.len()).expect("the metadata size fits in u32").to_be_bytes());
+    checked.extend_from_slice(
+        &u32::try_from(metadata.len()).expect("the metadata size fits in u32").to_be_bytes(),
+    );
     checked.extend_from_slice(&metadata);
     checked.extend_from_slice(payload);
     let mut entry = vec![0x0e, 0x01];

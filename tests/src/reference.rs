@@ -173,7 +173,10 @@ fn list(pulsar: SocketAddr, rest: &str) -> String {
     };
     let mut words = rest.split(' ');
     let modes = ["persistent", "non-persistent", "all"];
-    let mode = words.next().and_then(|word| modes.iter().position(|mode| *mode == word)).expect("a valid listing mode");
+    let mode = words
+        .next()
+        .and_then(|word| modes.iter().position(|mode| *mode == word))
+        .expect("a valid listing mode");
     let namespace = words.next().expect("a namespace");
     let mut body = Fields::new().int(1, 1).bytes(2, namespace).int(3, mode as u64);
     if let Some(pattern) = pattern {

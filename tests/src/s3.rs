@@ -68,7 +68,10 @@ impl S3 {
     pub fn stand_back(&self) {
         let id = self.child.id().to_string();
         let set = Command::new("chrt").args(["--idle", "--all-tasks", "--pid", "0", &id]).status();
-        assert!(set.is_ok_and(|status| status.success()), "`chrt` (util-linux) failed to set the scheduling policy");
+        assert!(
+            set.is_ok_and(|status| status.success()),
+            "`chrt` (util-linux) failed to set the scheduling policy"
+        );
     }
 
     /// Kills the server and starts a new one on the same directory.

@@ -41,7 +41,11 @@ impl Standalone {
         let said = String::from_utf8(started.stdout).expect("addresses");
         let (pulsar, admin) = said.trim().split_once(' ').expect("two addresses");
         let address = |text: &str| text.parse().expect("an address");
-        let pid = fs::read_to_string(folder.join("pid")).expect("the PID file exists").trim().parse().expect("a number");
+        let pid = fs::read_to_string(folder.join("pid"))
+            .expect("the PID file exists")
+            .trim()
+            .parse()
+            .expect("a number");
         Some(Self { pulsar: address(pulsar), admin: address(admin), pid })
     }
 }

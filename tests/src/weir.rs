@@ -304,8 +304,12 @@ impl Weir {
     }
 
     fn memory(&self, row: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process is running");
-        let line = status.lines().find_map(|line| line.strip_prefix(row)).expect("the process status has this field (Linux only)");
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process is running");
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix(row))
+            .expect("the process status has this field (Linux only)");
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
     }
 
@@ -619,7 +623,8 @@ impl Typing {
     /// # Panics
     /// Panics on a timeout.
     pub fn next_word(&mut self) -> String {
-        let stderr = self.child.as_mut().and_then(|child| child.stderr.take()).expect("stderr has not been taken");
+        let stderr =
+            self.child.as_mut().and_then(|child| child.stderr.take()).expect("stderr has not been taken");
         let (tell, told) = unbounded();
         // The thread ends when the command exits.
         thread::spawn(move || {

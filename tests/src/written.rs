@@ -14,7 +14,8 @@ pub const WRITE: &str = "WEIR_TESTS_WRITE";
 #[track_caller]
 pub fn check(path: &Path, expected: &str, make: &str, more: &str) {
     if std::env::var_os(WRITE).is_some() {
-        fs::create_dir_all(path.parent().expect("the file has a parent directory")).expect("the directory is created");
+        fs::create_dir_all(path.parent().expect("the file has a parent directory"))
+            .expect("the directory is created");
         fs::write(path, expected).expect("the file is written");
         return;
     }

@@ -116,7 +116,8 @@ fn main() -> ExitCode {
     let opened = begun.elapsed();
     let (broker, index) = open(&store);
     let (took, spent) = (begun.elapsed(), processor_time() - spent);
-    let (bytes, topics) = index.memory(&NamespaceName::new("public/default").expect("the namespace name is valid"));
+    let (bytes, topics) =
+        index.memory(&NamespaceName::new("public/default").expect("the namespace name is valid"));
     println!(
         "{topics} topics: store and broker opened in {took:?} (store {opened:?}; CPU time {spent:.1} \
              s), target {BAR:?}; index size {bytes} bytes"

@@ -372,7 +372,8 @@ impl Catalogue {
 
     fn check_new(&self, name: &TopicName) -> Result<(), BrokerError> {
         if name.partition().is_some() {
-            let reason = format!("{name} is a partition name; create the partitioned topic {} instead", name.base());
+            let reason =
+                format!("{name} is a partition name; create the partitioned topic {} instead", name.base());
             return Err(BrokerError::NotAllowed(reason));
         }
         match self.table.read().topics(&name.namespace()) {

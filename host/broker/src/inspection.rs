@@ -56,7 +56,9 @@ impl Inspections {
                 // The caller may have stopped waiting.
                 drop(tell.send(Worker::for_people(work)));
             });
-            started.map_err(|error| BrokerError::TooMany(format!("cannot start a thread for the dry run: {error}")))?;
+            started.map_err(|error| {
+                BrokerError::TooMany(format!("cannot start a thread for the dry run: {error}"))
+            })?;
             told.await.map_err(|_panicked| BrokerError::lost("the dry run"))?
         };
         tokio::time::timeout(LONGEST, done).await.unwrap_or_else(|_elapsed| {

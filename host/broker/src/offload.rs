@@ -187,7 +187,11 @@ fn sweep(offloads: &Offloads, go_on: &dyn Fn() -> bool) -> Result<(), weir_store
         );
     }
     for (topic, ledger) in &swept.to_offload_again {
-        tracing::warn!(topic = topic.0, ledger, "ledger object is missing from the object store; offloading the ledger again");
+        tracing::warn!(
+            topic = topic.0,
+            ledger,
+            "ledger object is missing from the object store; offloading the ledger again"
+        );
     }
     *offloads.missing.lock() = swept.to_offload_again.into_iter().collect();
     for (topic, ledger) in swept.lost {
@@ -249,7 +253,9 @@ impl Broker {
             let policies = broker.engine().offloads.policies.table();
             policies.change(&of, || broker.check_exists(&of), change)
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a policy change"))??;
+        tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|_panicked| BrokerError::lost("a policy change"))??;
         if self.engine().offloads.store.address().is_some() {
             self.loaded().iter().for_each(Topic::offload_what_is_due);
         }

@@ -155,7 +155,9 @@ impl Opened {
     }
 
     pub(crate) fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
-        self.entry().ok_or_else(|| DecodeError("the entry holds only one message".to_owned()))?.mask(keep, padding)
+        self.entry()
+            .ok_or_else(|| DecodeError("the entry holds only one message".to_owned()))?
+            .mask(keep, padding)
     }
 
     /// Fails if `fields` includes the payload and the payload could not be decoded.

@@ -266,9 +266,10 @@ impl Queues {
         while all.len() < queues as usize {
             let id = self.records.new_topic_id()?;
             if id.0 >= MAX_TOPIC_NUMBER {
-                let reason =
-                    format!("cannot create the queue: the store has used all {MAX_TOPIC_NUMBER} ids for \
-                         topics and queues");
+                let reason = format!(
+                    "cannot create the queue: the store has used all {MAX_TOPIC_NUMBER} ids for \
+                         topics and queues"
+                );
                 return Err(BrokerError::TooMany(reason));
             }
             let first = ends.get(all.len()).copied().unwrap_or(0);

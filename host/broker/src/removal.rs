@@ -112,7 +112,9 @@ impl Work {
             tracing::debug!(topic = doomed.name, "removed the data of a deleted topic");
             Ok(())
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("removing a deleted topic"))?
+        tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|_panicked| BrokerError::lost("removing a deleted topic"))?
     }
 }
 

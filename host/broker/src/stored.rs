@@ -38,7 +38,8 @@ impl Topic {
             let ledgers = core.log.ledgers(core.id)?;
             let all: u64 = ledgers.iter().map(|one| one.holds.entries).sum();
             let missing = || {
-                let reason = format!("topic {} has {all} entries, so entry number {nth} does not exist", core.name);
+                let reason =
+                    format!("topic {} has {all} entries, so entry number {nth} does not exist", core.name);
                 BrokerError::MessageNotFound(reason)
             };
             let index = if from_end { all.checked_sub(nth) } else { nth.checked_sub(1) };
@@ -64,7 +65,8 @@ impl Topic {
         let subscription = self.subscription(subscription)?;
         let peek = move |_: &Arc<Core>| {
             let missing = || {
-                let reason = format!("subscription {} has fewer than {nth} unacknowledged entries", subscription.name);
+                let reason =
+                    format!("subscription {} has fewer than {nth} unacknowledged entries", subscription.name);
                 BrokerError::MessageNotFound(reason)
             };
             subscription.nth_open(nth)?.ok_or_else(missing)

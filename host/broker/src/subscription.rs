@@ -355,7 +355,8 @@ impl Subscription {
                 return Err(BrokerError::ConsumerBusy("Subscription is of different type".to_owned()));
             }
             _ if window.seats.len() >= MAX_CONSUMERS => {
-                let reason = format!("subscription {} has reached the limit of {MAX_CONSUMERS} consumers", self.name);
+                let reason =
+                    format!("subscription {} has reached the limit of {MAX_CONSUMERS} consumers", self.name);
                 return Err(BrokerError::TooMany(reason));
             }
             Some(_) => {}

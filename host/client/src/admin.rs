@@ -238,7 +238,8 @@ impl Admin {
 
 impl Call {
     fn json(mut self, body: &impl Serialize) -> Self {
-        let json = serde_json::to_vec(body).expect("request bodies contain only maps with string keys, lists and strings");
+        let json = serde_json::to_vec(body)
+            .expect("request bodies contain only maps with string keys, lists and strings");
         self.headers.push(("Content-Type", "application/json".to_owned()));
         self.body = Some(json.into());
         self

@@ -265,7 +265,11 @@ impl Shared {
     }
 
     fn ended(&self) -> Error {
-        self.state.lock().ended.clone().unwrap_or_else(|| Error::Closed("the request was abandoned".to_owned()))
+        self.state
+            .lock()
+            .ended
+            .clone()
+            .unwrap_or_else(|| Error::Closed("the request was abandoned".to_owned()))
     }
 
     /// Marks the connection as closed. Pending and future requests fail with `error`.

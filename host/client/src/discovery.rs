@@ -289,7 +289,9 @@ fn matching(pattern: &str, topics: Vec<String>) -> Result<BTreeSet<String>, Erro
     let whole =
         Regex::new(&format!(r"\A(?:{})\z", without_domain(pattern))).map_err(|error| Error::Pattern {
             pattern: pattern.to_owned(),
-            reason: format!("the server did not apply the pattern, and the client cannot compile it: {error}"),
+            reason: format!(
+                "the server did not apply the pattern, and the client cannot compile it: {error}"
+            ),
         })?;
     let base = |name: &str| match name.rsplit_once("-partition-") {
         Some((base, index)) if index.parse::<u32>().is_ok_and(|n| n.to_string() == index) => {

@@ -62,7 +62,9 @@ fn judged<'a>(
             let mut filled = view.take().expect("the view is restored after each batch");
             fill(&mut filled, some);
             verdicts.clear();
-            filter.judge(&filled, &rows[..some.len()], &mut verdicts).expect("the guest evaluates all messages");
+            filter
+                .judge(&filled, &rows[..some.len()], &mut verdicts)
+                .expect("the guest evaluates all messages");
             n += passed(&verdicts);
             view = Some(filled.recycle());
         }
@@ -155,10 +157,12 @@ fn main() -> ExitCode {
         }
         let run = judged_again(open("urgent-west", file), new, &messages);
         let bar = (!component).then_some(NATIVE_SHARED_BAR);
-        alternatives.push(Alternative { bar, ..Alternative::new(&format!("{form}, existing view"), 256, run) });
+        alternatives
+            .push(Alternative { bar, ..Alternative::new(&format!("{form}, existing view"), 256, run) });
         let run = judged(open("urgent-number", file), new, &messages, 256);
         let bar = component.then_some(NUMBERS_BAR);
-        alternatives.push(Alternative { bar, ..Alternative::new(&format!("{form}, number column"), 256, run) });
+        alternatives
+            .push(Alternative { bar, ..Alternative::new(&format!("{form}, number column"), 256, run) });
         let run = with_payload(open("urgent-payload", file), new, &messages, &payload);
         alternatives.push(Alternative::new(&format!("{form}, 1 KiB payload"), 256, run));
     }

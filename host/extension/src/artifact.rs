@@ -298,7 +298,9 @@ impl Loader {
         match sniff(bytes)? {
             Form::Component => {}
             Form::Native | Form::BuiltIn | Form::Reference => {
-                return Err(OpenError("found a native library; only WebAssembly components are accepted here".into()));
+                return Err(OpenError(
+                    "found a native library; only WebAssembly components are accepted here".into(),
+                ));
             }
         }
         let began = Instant::now();
@@ -363,8 +365,7 @@ pub fn opened(path: &Path, config: &str, folder: &Path) -> Result<FilterAndField
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     // Skip Winch: benchmarks measure the code that runs in steady state.
     let options = LoaderOptions { winch_from: usize::MAX, ..LoaderOptions::new(folder.to_owned()) };
-    let loader =
-        Loader::new(options).map_err(|error| format!("cannot use {}: {error}", folder.display()))?;
+    let loader = Loader::new(options).map_err(|error| format!("cannot use {}: {error}", folder.display()))?;
     let digest: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
     // On a busy machine a thread may wait longer than the default deadline.
     let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
@@ -390,7 +391,11 @@ mod tests {
             [(50, 1, 50), (50, 10, 500), (50, 12, 550), (50, usize::MAX, 550), (10_000, 2, 10_500)]
         {
             let limits = Limits { deadline: Duration::from_millis(of_one), ..Limits::default() };
-            assert_eq!(limits.deadline_of(n), Duration::from_millis(of_call), "{n} messages at {of_one} ms each");
+            assert_eq!(
+                limits.deadline_of(n),
+                Duration::from_millis(of_call),
+                "{n} messages at {of_one} ms each"
+            );
         }
     }
 }

@@ -108,7 +108,8 @@ fn describe(class: ClassName, kind: Kind) -> Description {
 }
 
 fn parse(config: &str) -> Result<Value, Broke> {
-    serde_json::from_str(config).map_err(|cause| error(format!("the configuration is not valid JSON: {cause}")))
+    serde_json::from_str(config)
+        .map_err(|cause| error(format!("the configuration is not valid JSON: {cause}")))
 }
 
 fn error(reason: String) -> Broke {

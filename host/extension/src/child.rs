@@ -125,7 +125,9 @@ fn work() -> u8 {
             Some(Task::Library) => native::rehearse(),
             Some(Task::Configuration) => native::rehearse_configuration(),
             Some(task) => compiled::compile(task),
-            None => Err(format!("invalid {CHILD} value {told:?}: only weir itself should start child processes")),
+            None => {
+                Err(format!("invalid {CHILD} value {told:?}: only weir itself should start child processes"))
+            }
         });
     match done {
         Ok(()) => 0,
@@ -155,7 +157,8 @@ pub(crate) fn limit_self(limits: &[(Resource, u64)]) -> Result<(), String> {
         let Rlimit { current, maximum } = getrlimit(*resource);
         let lower = |set: Option<u64>, new: u64| Some(set.map_or(new, |set| set.min(new)));
         let limit = Rlimit { current: lower(current, *most), maximum: lower(maximum, hard) };
-        setrlimit(*resource, limit).map_err(|error| format!("cannot set resource limits for the child process: {error}"))?;
+        setrlimit(*resource, limit)
+            .map_err(|error| format!("cannot set resource limits for the child process: {error}"))?;
     }
     Ok(())
 }
@@ -327,7 +330,9 @@ fn converse(child: &mut Child, input: File, errand: &Errand<'_>, ender: &Ender) 
         if by != End::Itself {
             kill(pid);
         }
-        watch.join().map_err(|_panic| io::Error::other("the thread waiting for the child process panicked"))??;
+        watch
+            .join()
+            .map_err(|_panic| io::Error::other("the thread waiting for the child process panicked"))??;
         Ok::<_, io::Error>(by)
     })?;
     // Kill any descendants that the child left running.

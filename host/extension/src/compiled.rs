@@ -219,7 +219,9 @@ impl Compiler {
                 // Cranelift would need even more resources than Winch.
                 Err(error @ NotCompiled::TooLarge(_)) => return Err(error.into()),
                 // Winch lacks some Cranelift features: garbage collection, tail calls and exceptions.
-                Err(error) => debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift"),
+                Err(error) => {
+                    debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift")
+                }
             }
         }
         let component =
@@ -286,9 +288,8 @@ impl Compiler {
             warn!(path = %path.display(), error = %String::from_utf8_lossy(not_kept), "failed to cache compiled code");
         }
         self.cache.prune();
-        load(engine, Checked::Made(ended.input)).map_err(|error| {
-            NotCompiled::Failed(format!("the engine rejected the compiled code: {error:#}"))
-        })
+        load(engine, Checked::Made(ended.input))
+            .map_err(|error| NotCompiled::Failed(format!("the engine rejected the compiled code: {error:#}")))
     }
 }
 
@@ -382,7 +383,11 @@ fn died(status: ExitStatus, complaint: &str) -> NotCompiled {
         Some(SIGKILL) => NotCompiled::Failed(
             "the compiler process was killed by another process or by the out-of-memory killer".to_owned(),
         ),
-        _ if complaint.trim().is_empty() => NotCompiled::Failed(format!("the compiler process ended with {status}")),
-        _ => NotCompiled::Failed(format!("the compiler process ended with {status}: {}", sentence(complaint))),
+        _ if complaint.trim().is_empty() => {
+            NotCompiled::Failed(format!("the compiler process ended with {status}"))
+        }
+        _ => {
+            NotCompiled::Failed(format!("the compiler process ended with {status}: {}", sentence(complaint)))
+        }
     }
 }

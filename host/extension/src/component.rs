@@ -233,7 +233,9 @@ impl Guest {
     {
         self.instance.get_typed_func(&mut self.store, export).map_err(|error| Broke {
             kind: BrokeKind::BadAnswer,
-            reason: cut(&format!("the type of the exported function {name} does not match the contract: {error:#}")),
+            reason: cut(&format!(
+                "the type of the exported function {name} does not match the contract: {error:#}"
+            )),
         })
     }
 

@@ -552,7 +552,10 @@ impl Extensions {
             .artifact(&checksums.sha256)
             .map_err(|error| format!("cannot read the stored artifact {}: {error}", checksums.sha256))?;
         if Checksums::of(&bytes) != *checksums {
-            return Err(format!("the stored artifact {} is corrupt: its digest does not match", checksums.sha256));
+            return Err(format!(
+                "the stored artifact {} is corrupt: its digest does not match",
+                checksums.sha256
+            ));
         }
         let version =
             door.open(&bytes, checksums, *form, origin, Some(class)).map_err(|error| error.to_string())?;

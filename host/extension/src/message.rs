@@ -341,7 +341,10 @@ impl<'a> Messages<'a> {
 
     /// Sets the properties of the rows from `first` on, one list per row, replacing any earlier values.
     #[inline(always)]
-    #[expect(clippy::needless_pass_by_value, reason = "takes an iterator by value, like the other fill methods")]
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "takes an iterator by value, like the other fill methods"
+    )]
     pub fn fill_properties<P: Properties<'a>>(
         &mut self,
         first: usize,

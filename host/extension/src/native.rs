@@ -97,7 +97,8 @@ impl Loaded for Extension {
         if fields_of(filter.reads().as_str())? != **fields {
             return Err(Broke {
                 kind: BrokeKind::BadAnswer,
-                reason: "the filter declared different fields than it did earlier for the same configuration".into(),
+                reason: "the filter declared different fields than it did earlier for the same configuration"
+                    .into(),
             });
         }
         Ok(Box::new(NativeFilter {

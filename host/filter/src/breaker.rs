@@ -247,7 +247,11 @@ mod tests {
     #[test]
     fn opens_after_one_batch_if_filter_never_worked() {
         let (mut breaker, now) = (Breaker::default(), Instant::now());
-        assert_eq!(breaker.broke(1, MESSAGES - 1, &trap(), now), None, "too few messages to open the breaker");
+        assert_eq!(
+            breaker.broke(1, MESSAGES - 1, &trap(), now),
+            None,
+            "too few messages to open the breaker"
+        );
         assert_eq!(breaker.broke(1, 1, &trap(), now), Some(FIRST_REST));
     }
 

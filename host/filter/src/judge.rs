@@ -503,7 +503,8 @@ fn call(
     let result = match result {
         Ok(Ok(())) if verdicts.len() == rows.len() => return Ok(()),
         Ok(Ok(())) => {
-            let reason = format!("the filter returned {} verdicts for {} messages", verdicts.len(), rows.len());
+            let reason =
+                format!("the filter returned {} verdicts for {} messages", verdicts.len(), rows.len());
             Broke { kind: BrokeKind::BadAnswer, reason }
         }
         Ok(Err(broke)) => broke,

@@ -38,7 +38,8 @@ impl TopicPattern {
             Some(("persistent", rest)) => (Some(Domain::Persistent), rest),
             Some(("non-persistent", rest)) => (Some(Domain::NonPersistent), rest),
             Some((other, _)) => {
-                let reason = format!("its domain is {other:?}; expected persistent, non-persistent or no domain");
+                let reason =
+                    format!("its domain is {other:?}; expected persistent, non-persistent or no domain");
                 return Err(refuse(reason));
             }
             None => (None, text),

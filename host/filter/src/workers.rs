@@ -353,7 +353,10 @@ impl Threads {
             held += 1;
             if held > MAX_HELD {
                 if is_news {
-                    tracing::error!(held, "too many filter workers are blocked by extensions; not starting a replacement");
+                    tracing::error!(
+                        held,
+                        "too many filter workers are blocked by extensions; not starting a replacement"
+                    );
                 }
                 continue;
             }
@@ -363,7 +366,9 @@ impl Threads {
                     seat.replace(after);
                     tracing::warn!(held, "started a replacement for a blocked filter worker");
                 }
-                Err(error) => tracing::error!(%error, "failed to start a replacement for a blocked filter worker"),
+                Err(error) => {
+                    tracing::error!(%error, "failed to start a replacement for a blocked filter worker")
+                }
             }
         }
         all.append(&mut started);

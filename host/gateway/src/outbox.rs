@@ -297,7 +297,10 @@ mod tests {
         let mut slow = Slow { pause: Duration::from_millis(10), taking: None, taken: Vec::new() };
         let began = tokio::time::Instant::now();
         writer.run(&mut slow).await.unwrap();
-        assert!(began.elapsed() > patience, "the transfer must outlast the write timeout for this test to be meaningful");
+        assert!(
+            began.elapsed() > patience,
+            "the transfer must outlast the write timeout for this test to be meaningful"
+        );
         assert_eq!(slow.taken, sent.concat());
     }
 }

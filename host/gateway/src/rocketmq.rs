@@ -183,7 +183,9 @@ impl Gateway {
             Ok(Some(listener)) => {
                 gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Counterpart::NameServer));
             }
-            Err(error) => error!(%error, "cannot start the name server listener; clients cannot use weir as their name server"),
+            Err(error) => {
+                error!(%error, "cannot start the name server listener; clients cannot use weir as their name server")
+            }
         }
         tokio::select! {
             () = stop.cancelled() => {}

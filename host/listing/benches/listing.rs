@@ -85,8 +85,11 @@ const REGEX: Question =
     Question { name: "regular expression", with_properties: false, pattern: Some("orders-00[0-9a-f]*7-.*") };
 const BOTH: Question =
     Question { name: "properties and prefix", with_properties: true, pattern: Some("orders-.*") };
-const ALL: Question =
-    Question { name: "properties and regular expression", with_properties: true, pattern: Some("orders-[0-9a-f]*7-.*") };
+const ALL: Question = Question {
+    name: "properties and regular expression",
+    with_properties: true,
+    pattern: Some("orders-[0-9a-f]*7-.*"),
+};
 const EVERYTHING: Question = Question { name: "every topic", with_properties: false, pattern: None };
 
 impl Question {
@@ -256,9 +259,9 @@ fn measure(topics: usize, bars: &mut Bars) {
     let index = Arc::new(Index::default());
     let begun = Instant::now();
     index.load(
-        numbers
-            .into_iter()
-            .map(|(name, number)| (TopicName::new(&name).expect("valid topic name"), None, properties(number))),
+        numbers.into_iter().map(|(name, number)| {
+            (TopicName::new(&name).expect("valid topic name"), None, properties(number))
+        }),
     );
     println!("  {:<38}{:>10.0} ms", "build from sorted names", ms(begun.elapsed()));
     let (bytes, count) = index.memory(&namespace());
@@ -266,7 +269,8 @@ fn measure(topics: usize, bars: &mut Bars) {
     let verdict = bars.below(&format!("{topics} topics, memory"), beside, MEMORY_BAR);
     println!("  {:<38}{beside:>10.1} bytes per topic   {verdict}", "memory excluding names");
 
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("build the runtime");
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("build the runtime");
     let config = Config { max_topics: 100_000_000, memory: ByteSize(8 << 30), ..Config::default() };
     let extensions = Extensions::with_builtins(vec![property_equality()]);
     let listing = Listing::new(extensions, Arc::clone(&index), config.clone());
@@ -306,11 +310,7 @@ fn measure(topics: usize, bars: &mut Bars) {
         let found = ask(&runtime, &listing, BOTH, TURNS);
         row("one client, with topic churn", &found, "");
         let (found, a_second) = ask_at_once(&runtime, &listing, BOTH, turns);
-        row(
-            &format!("{ASKERS} clients, with topic churn"),
-            &found,
-            &format!("{a_second:.0} responses/s"),
-        );
+        row(&format!("{ASKERS} clients, with topic churn"), &found, &format!("{a_second:.0} responses/s"));
         let elapsed = begun.elapsed();
         stop.store(true, Ordering::Relaxed);
         let changes = changing.join().expect("churn thread panicked");

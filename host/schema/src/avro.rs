@@ -101,7 +101,8 @@ impl Avro {
     /// # Errors
     /// Returns a human-readable description of the problem.
     pub(crate) fn parse(definition: &[u8]) -> Result<Self, String> {
-        let value: Value = serde_json::from_slice(definition).map_err(|error| format!("invalid JSON: {error}"))?;
+        let value: Value =
+            serde_json::from_slice(definition).map_err(|error| format!("invalid JSON: {error}"))?;
         let mut reader = Reader::default();
         let root = reader.read(&value, "")?;
         Ok(Self { nodes: reader.nodes, root, aliases: reader.aliases })
@@ -172,12 +173,15 @@ impl Reader {
             "array" => Shape::Array(self.read(part("items")?, space)?),
             "map" => Shape::Map(self.read(part("values")?, space)?),
             "fixed" => {
-                let size = part("size")?.as_u64().ok_or("the size of a fixed type is not a non-negative integer")?;
+                let size =
+                    part("size")?.as_u64().ok_or("the size of a fixed type is not a non-negative integer")?;
                 return self.define(said, space, |_, name, _| Ok(Shape::Fixed { name, size }));
             }
             "enum" => {
                 let symbols = part("symbols")?.as_array().ok_or("the symbols of an enum are not an array")?;
-                let symbol = |symbol: &Value| symbol.as_str().map(str::to_owned).ok_or("an enum symbol is not a string");
+                let symbol = |symbol: &Value| {
+                    symbol.as_str().map(str::to_owned).ok_or("an enum symbol is not a string")
+                };
                 let symbols: Vec<String> = symbols.iter().map(symbol).collect::<Result<_, _>>()?;
                 let default = said.get("default").cloned();
                 return self.define(said, space, |_, name, _| Ok(Shape::Enum { name, symbols, default }));

@@ -15,11 +15,13 @@ pub fn split(schema: &Schema) -> Result<(Schema, Schema), SchemaError> {
     let invalid = |reason: &str| SchemaError::Invalid { kind: Kind::KeyValue, reason: reason.to_owned() };
     let mut rest = schema.data.as_slice();
     let mut part = |which: &str| {
-        let (length, after) = rest.split_first_chunk().ok_or_else(|| invalid("a length prefix is missing"))?;
+        let (length, after) =
+            rest.split_first_chunk().ok_or_else(|| invalid("a length prefix is missing"))?;
         // Some clients write -1 for a part that has no definition.
         let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0);
-        let (data, after) =
-            after.split_at_checked(length).ok_or_else(|| invalid("a part is shorter than its length prefix"))?;
+        let (data, after) = after
+            .split_at_checked(length)
+            .ok_or_else(|| invalid("a part is shorter than its length prefix"))?;
         rest = after;
         let kind = match schema.properties.get(&format!("{which}.schema.type")) {
             None => Kind::None,

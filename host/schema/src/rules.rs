@@ -97,7 +97,10 @@ impl Compatibility {
     fn check_one(self, old: &Parsed<'_>, new: &Parsed<'_>, effort: &mut Effort) -> Result<(), SchemaError> {
         let kind = new.schema.kind;
         if old.schema.kind != kind {
-            let reason = format!("the topic's schema is of type {}, but this schema is of type {kind}", old.schema.kind);
+            let reason = format!(
+                "the topic's schema is of type {}, but this schema is of type {kind}",
+                old.schema.kind
+            );
             return Err(SchemaError::Incompatible(reason));
         }
         if old.schema.data == new.schema.data {
@@ -116,7 +119,9 @@ impl Compatibility {
                 if old == new {
                     return Ok(());
                 }
-                let reason = format!("the root message of the topic's schema is {old}, but that of this schema is {new}");
+                let reason = format!(
+                    "the root message of the topic's schema is {old}, but that of this schema is {new}"
+                );
                 Err(SchemaError::Incompatible(reason))
             }
             Kind::KeyValue => {
@@ -154,7 +159,9 @@ impl Schema {
         let parsed = Parsed::from(self);
         match self.kind {
             Kind::Json if is_old_json(&parsed) => Ok(()),
-            Kind::Avro if parsed.avro()?.is_union() => invalid("a top-level union is not supported".to_owned()),
+            Kind::Avro if parsed.avro()?.is_union() => {
+                invalid("a top-level union is not supported".to_owned())
+            }
             Kind::Avro | Kind::Json | Kind::Protobuf => {
                 parsed.avro()?;
                 Ok(())

@@ -33,11 +33,23 @@ pub(super) fn of_namespaces() -> Api {
         )
         .route(
             "/namespaces/{tenant}/{namespace}/unsubscribe/{subscription}",
-            post(unsubscribe, "Delete the named subscription from all topics of a namespace; it must have no consumers"),
+            post(
+                unsubscribe,
+                "Delete the named subscription from all topics of a namespace; it must have no consumers",
+            ),
         )
-        .route("/namespaces/{tenant}/{namespace}/bundles", get(bundles, "Get the bundles of a namespace (always one)"))
-        .route("/namespaces/{tenant}/{namespace}/replication", get(clusters, "Get the replication clusters of a namespace"))
-        .route("/namespaces/{tenant}/{namespace}/permissions", get(permissions, "Get namespace permissions (always empty: roles are not supported)"))
+        .route(
+            "/namespaces/{tenant}/{namespace}/bundles",
+            get(bundles, "Get the bundles of a namespace (always one)"),
+        )
+        .route(
+            "/namespaces/{tenant}/{namespace}/replication",
+            get(clusters, "Get the replication clusters of a namespace"),
+        )
+        .route(
+            "/namespaces/{tenant}/{namespace}/permissions",
+            get(permissions, "Get namespace permissions (always empty: roles are not supported)"),
+        )
 }
 
 /// Returns the topic routes, mounted under `/admin/v2/{domain}`.

@@ -20,8 +20,14 @@ pub(super) fn routes() -> Api {
         .route("/brokers/leaderBroker", get(leader, "Get the leader broker"))
         .route("/brokers/version", get(version, "Get the weir version"))
         .route("/brokers/configuration", get(no_names, "List dynamic configuration keys (always empty)"))
-        .route("/brokers/configuration/values", get(no_values, "Get dynamic configuration values (always empty)"))
-        .route("/brokers/configuration/runtime", get(runtime, "Get the runtime configuration (only clusterName)"))
+        .route(
+            "/brokers/configuration/values",
+            get(no_values, "Get dynamic configuration values (always empty)"),
+        )
+        .route(
+            "/brokers/configuration/runtime",
+            get(runtime, "Get the runtime configuration (only clusterName)"),
+        )
         .route("/brokers/health", get(health, "Check broker health (same as readiness)").query(&["brokerId"]))
         .route("/brokers/ready", get(health, "Check broker readiness").query(&["brokerId"]))
 }

@@ -28,10 +28,7 @@ pub(super) fn routes() -> Api {
         .body("a component; if empty, the registered candidate is used");
     Api::new()
         .route("/extensions/{class}/diff", get(diff, "Compare the candidate with the active version"))
-        .route(
-            "/extensions/{class}/promote",
-            post(promote, "Activate the candidate").query(&["force"]),
-        )
+        .route("/extensions/{class}/promote", post(promote, "Activate the candidate").query(&["force"]))
         .route("/extensions/{class}/replay", replay)
 }
 
@@ -90,7 +87,11 @@ pub(super) fn metrics(shadows: &Shadows, registry: &mut Registry) {
         }
     }
     let own = registry.sub_registry_with_prefix("weir_extension_candidate");
-    own.register("judging", "1 while the candidate evaluates messages in shadow mode, 0 after it has been stopped", judging);
+    own.register(
+        "judging",
+        "1 while the candidate evaluates messages in shadow mode, 0 after it has been stopped",
+        judging,
+    );
     let help = "Messages by outcome: the candidate agreed with or differed from the active version, or did not \
          evaluate them";
     own.register("messages", help, messages);

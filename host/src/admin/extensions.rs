@@ -26,7 +26,10 @@ use super::{Admin, Shared};
 pub(super) fn routes() -> Api {
     let one = get(show, "Get an extension")
         .query(&["scope"])
-        .put(register, "Register a component as the active version of its class, or as a candidate in shadow mode")
+        .put(
+            register,
+            "Register a component as the active version of its class, or as a candidate in shadow mode",
+        )
         .query(&["force", "shadow"])
         .body("the component")
         .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
@@ -78,7 +81,8 @@ async fn missing(State(admin): Shared) -> Json<Vec<Missing>> {
     }
     bindings.retain(|class, _| admin.extensions.info(class).is_none());
     missing.extend(bindings.into_iter().map(|(class, n)| {
-        let name = if n == 1 { "referenced by 1 binding".to_owned() } else { format!("referenced by {n} bindings") };
+        let name =
+            if n == 1 { "referenced by 1 binding".to_owned() } else { format!("referenced by {n} bindings") };
         let reason = format!(
             "{name}: delivery to the bound subscriptions is paused until it is registered, unless \
                  the failure policy is deliver"
@@ -230,8 +234,7 @@ pub(super) async fn received<'a>(
     })?;
     let config = carried.take(&mut bytes)?;
     if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
-        let reason =
-            "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
+        let reason = "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
         return Err(Refusal::bad_request(reason));
     }
     Ok(Received { bytes, crc32, sha256, config, _place })
@@ -310,7 +313,9 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, Refusal> {
     let extensions = Arc::clone(&admin.extensions);
     let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
-    done.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}")))
+    done.map_err(|error| {
+        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
+    })
 }
 
 fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Refusal> {

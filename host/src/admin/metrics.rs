@@ -133,7 +133,11 @@ fn broker(broker: &Broker, registry: &mut Registry) {
         ("topic_partitions", "Topics, counting each partition separately", partitions),
         ("topics_loaded", "Loaded topics, counting each partition separately", loaded),
         ("subscriptions", "Subscriptions of loaded topics", subscriptions),
-        ("subscriptions_paused", "Subscriptions whose delivery is paused at the cursor by a filter", paused_subscriptions),
+        (
+            "subscriptions_paused",
+            "Subscriptions whose delivery is paused at the cursor by a filter",
+            paused_subscriptions,
+        ),
         ("producers", "Connected producers", producers),
         ("consumers", "Connected consumers", consumers),
         ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),
@@ -143,14 +147,14 @@ fn broker(broker: &Broker, registry: &mut Registry) {
             "Messages waiting after being rescheduled by a filter",
             rescheduled_messages,
         ),
-        (
-            "quarantined_messages",
-            "Quarantined messages of loaded topics",
-            quarantined_messages,
-        ),
+        ("quarantined_messages", "Quarantined messages of loaded topics", quarantined_messages),
         ("judging_threads_held", "Filter worker threads blocked by a hung extension", held_threads),
         ("delivering_bytes", "Bytes of entries held in memory for delivery to consumers", delivering_bytes),
-        ("topics_to_remove", "Deleted topics whose entries have not yet been removed from disk", topics_to_remove),
+        (
+            "topics_to_remove",
+            "Deleted topics whose entries have not yet been removed from disk",
+            topics_to_remove,
+        ),
         ("store_failing", "1 while the store is not writable, 0 otherwise", u64::from(store_failing)),
     ] {
         weir.register(name, help, gauge(value));
@@ -190,7 +194,11 @@ fn filtered(broker: &Broker, registry: &mut Registry) {
     );
     own.register("accepted_msg_count", "Messages accepted by all filters", counts(|stats| stats.accepted));
     own.register("rejected_msg_count", "Messages rejected by a filter", counts(|stats| stats.rejected));
-    own.register("rescheduled_msg_count", "Messages rescheduled by a filter", counts(|stats| stats.rescheduled));
+    own.register(
+        "rescheduled_msg_count",
+        "Messages rescheduled by a filter",
+        counts(|stats| stats.rescheduled),
+    );
     let help = "Filtered subscriptions that have no series of their own because the series limit was reached";
     registry.register("weir_filtered_subscriptions_left_out", help, gauge(more as u64));
 }
@@ -199,9 +207,17 @@ fn extensions(extensions: &Extensions, registry: &mut Registry) {
     let LoaderFigures { libraries, max_libraries, compilations, compiling, found_compiled, damaged } =
         extensions.figures();
     let own = registry.sub_registry_with_prefix("weir_extension");
-    own.register("native_libraries", "Native libraries loaded; they stay loaded until restart", gauge(libraries as u64));
+    own.register(
+        "native_libraries",
+        "Native libraries loaded; they stay loaded until restart",
+        gauge(libraries as u64),
+    );
     let most = gauge(max_libraries as u64);
-    own.register("native_libraries_limit", "Maximum number of loaded native libraries (plugins.max-native-libraries)", most);
+    own.register(
+        "native_libraries_limit",
+        "Maximum number of loaded native libraries (plugins.max-native-libraries)",
+        most,
+    );
     own.register("compilations", "Component compilations, by either compiler", counter(compilations));
     let compiling = seconds(compiling.as_secs_f64());
     own.register_with_unit("compile", "Wall-clock time spent compiling components", Unit::Seconds, compiling);
@@ -212,7 +228,11 @@ fn extensions(extensions: &Extensions, registry: &mut Registry) {
     own.register("versions_taken_back", help, counter(extensions.taken_back()));
     let weir = registry.sub_registry_with_prefix("weir");
     let files = gauge(extensions.refused().len() as u64);
-    weir.register("drop_folder_files_not_in_force", "Files in the plugin directory that are not active", files);
+    weir.register(
+        "drop_folder_files_not_in_force",
+        "Files in the plugin directory that are not active",
+        files,
+    );
 
     let of_versions = Versions::default();
     // Skip group registrations: clients choose their class names, so cardinality would be unbounded.
@@ -220,8 +240,16 @@ fn extensions(extensions: &Extensions, registry: &mut Registry) {
     installed.for_each(|extension| of_versions.add_in_force(&extension));
     extensions.totals().into_iter().for_each(|totals| of_versions.add(totals));
     let own = registry.sub_registry_with_prefix("weir_extension");
-    own.register("in_force", "1 if the version is active and can be called, 0 otherwise", of_versions.in_force);
-    own.register("messages", "Messages evaluated, by verdict (the outcome broke is a failure)", of_versions.messages);
+    own.register(
+        "in_force",
+        "1 if the version is active and can be called, 0 otherwise",
+        of_versions.in_force,
+    );
+    own.register(
+        "messages",
+        "Messages evaluated, by verdict (the outcome broke is a failure)",
+        of_versions.messages,
+    );
     own.register("calls", "Calls by outcome: answered, or the kind of failure", of_versions.calls);
     let help = "Calls that exceeded their deadline and could not be interrupted";
     own.register("late_calls", help, of_versions.late_calls);

@@ -21,7 +21,9 @@ impl FromRequest<Arc<Admin>> for NoBody {
         let is_blank = |json: Value| json.is_null() || json == "" || json == Value::Object(Map::new());
         match body.trim_ascii().is_empty() || weir_text::json::from_slice(&body).is_ok_and(is_blank) {
             true => Ok(Self),
-            false => Err(Refusal::bad_request("this operation does not accept a body; pass its options as query parameters")),
+            false => Err(Refusal::bad_request(
+                "this operation does not accept a body; pass its options as query parameters",
+            )),
         }
     }
 }

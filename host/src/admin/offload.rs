@@ -53,13 +53,16 @@ pub(super) fn of_topics() -> Api {
 
 /// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
-    let threshold =
-        get(threshold, "Get the offload size threshold, in bytes").put(set_threshold, "Set the offload size threshold");
+    let threshold = get(threshold, "Get the offload size threshold, in bytes")
+        .put(set_threshold, "Set the offload size threshold");
     let seconds = get(threshold_seconds, "Get the offload age threshold, in seconds")
         .put(set_threshold_seconds, "Set the offload age threshold");
-    let lag = get(deletion_lag, "Get the offload deletion lag (how long an offloaded ledger stays on disk), in milliseconds")
-        .put(set_deletion_lag, "Set the offload deletion lag")
-        .delete(clear_deletion_lag, "Remove the offload deletion lag");
+    let lag = get(
+        deletion_lag,
+        "Get the offload deletion lag (how long an offloaded ledger stays on disk), in milliseconds",
+    )
+    .put(set_deletion_lag, "Set the offload deletion lag")
+    .delete(clear_deletion_lag, "Remove the offload deletion lag");
     let policies = get(policy, "Get the offload policies of a namespace")
         .post(set_policy, "Set the offload policies of a namespace")
         .body("Pulsar's OffloadPolicies");
@@ -222,7 +225,8 @@ async fn remove_topic_policy(state: Shared, Named(name): Named) -> Result<Status
 async fn set(state: Shared, of: PolicyOf, body: &Sent) -> Result<StatusCode, Refusal> {
     let said: Option<Policies> =
         from_json(&body.0, "offload policies such as {\"managedLedgerOffloadThresholdInBytes\": 0}")?;
-    let policy = said.ok_or_else(|| Refusal::bad_request("the offload policies must not be null"))?.read(&state.0)?;
+    let policy =
+        said.ok_or_else(|| Refusal::bad_request("the offload policies must not be null"))?.read(&state.0)?;
     change(state, of, move |now| *now = policy).await
 }
 

@@ -35,9 +35,8 @@ pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Re
         path = sent;
     }
     path.extend(request.uri().query().map(|query| format!("?{query}")));
-    *request.uri_mut() = path
-        .parse::<Uri>()
-        .map_err(|error| Refusal::bad_request(format!("invalid URL: {error}")))?;
+    *request.uri_mut() =
+        path.parse::<Uri>().map_err(|error| Refusal::bad_request(format!("invalid URL: {error}")))?;
     Ok(())
 }
 

@@ -24,12 +24,19 @@ pub(super) use id::MessageId;
 pub(super) fn routes() -> Api {
     const WHICH: &[&str] = &["topic", "subscription", "message", "all"];
     let list = get(list, "List quarantined messages").query(&["topic", "subscription", "after", "limit"]);
-    let show = get(show, "Get a quarantined message with its content").query(&["topic", "subscription", "message"]);
+    let show =
+        get(show, "Get a quarantined message with its content").query(&["topic", "subscription", "message"]);
     Api::new()
         .route("/quarantine", list)
         .route("/quarantine/message", show)
-        .route("/quarantine/release", post(release, "Release quarantined messages for re-evaluation").query(WHICH))
-        .route("/quarantine/drop", post(drop_them, "Drop quarantined messages by acknowledging them permanently").query(WHICH))
+        .route(
+            "/quarantine/release",
+            post(release, "Release quarantined messages for re-evaluation").query(WHICH),
+        )
+        .route(
+            "/quarantine/drop",
+            post(drop_them, "Drop quarantined messages by acknowledging them permanently").query(WHICH),
+        )
 }
 
 #[derive(Deserialize)]

@@ -180,7 +180,8 @@ async fn candidate(
 ) -> Result<Arc<Candidate>, Refusal> {
     let sent = received(admin, headers, body).await?;
     if sent.bytes.is_empty() {
-        let none = || Refusal::not_found(format!("{class} has no candidate, and the request contains no component"));
+        let none =
+            || Refusal::not_found(format!("{class} has no candidate, and the request contains no component"));
         let candidate = admin.extensions.candidate(class).ok_or_else(none)?;
         return match candidate.stopped() {
             None => Ok(candidate.apart()),

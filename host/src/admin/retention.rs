@@ -40,11 +40,10 @@ pub(super) fn of_topics() -> Api {
 
 /// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
-    let policy =
-        get(of_namespace, "Get the retention policy of a namespace (-1 means unlimited)")
-            .post(set_of_namespace, "Set the retention policy of a namespace")
-            .body(BODY)
-            .delete(remove_of_namespace, "Remove the retention policy of a namespace");
+    let policy = get(of_namespace, "Get the retention policy of a namespace (-1 means unlimited)")
+        .post(set_of_namespace, "Set the retention policy of a namespace")
+        .body(BODY)
+        .delete(remove_of_namespace, "Remove the retention policy of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/retention", policy)
 }
 

@@ -15,8 +15,7 @@ use super::errors::Refusal;
 use super::names::Params;
 
 pub(super) fn routes() -> Api {
-    let topics =
-        get(topics, "List RocketMQ topics with their queues and consumer group offsets");
+    let topics = get(topics, "List RocketMQ topics with their queues and consumer group offsets");
     Api::new().route("/rocketmq/topics", topics.query(&["topic"]))
 }
 

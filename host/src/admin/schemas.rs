@@ -27,7 +27,8 @@ pub(super) fn routes() -> Api {
         .delete(delete, "Delete the schemas of a topic")
         .query(&["force"]);
     let one = get(version, "Get one schema version of a topic");
-    let compatibility = post(compatibility, "Test whether a schema is compatible with the schemas of a topic").body(SCHEMA);
+    let compatibility =
+        post(compatibility, "Test whether a schema is compatible with the schemas of a topic").body(SCHEMA);
     let version = post(version_of, "Get the version number of a schema").body(SCHEMA);
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/schema", schema)
@@ -41,7 +42,8 @@ pub(super) fn routes() -> Api {
 
 /// Returns the namespace routes.
 pub(super) fn of_namespaces() -> Api {
-    let strategy = get(strategy, "Get the schema compatibility strategy of a namespace").put(set_strategy, "Set the schema compatibility strategy of a namespace");
+    let strategy = get(strategy, "Get the schema compatibility strategy of a namespace")
+        .put(set_strategy, "Set the schema compatibility strategy of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/schemaCompatibilityStrategy", strategy)
 }
 

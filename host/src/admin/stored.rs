@@ -40,7 +40,8 @@ pub(super) fn routes() -> Api {
         )
         .route(
             "/{tenant}/{namespace}/{topic}/backlogSize",
-            put(backlog_size, "Get the number of bytes stored from a message ID onwards").body("a message ID"),
+            put(backlog_size, "Get the number of bytes stored from a message ID onwards")
+                .body("a message ID"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/position/{number}",
@@ -48,11 +49,15 @@ pub(super) fn routes() -> Api {
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/resetcursor",
-            post(reset, "Reset a subscription to a message ID").body("a message ID, and whether that message is excluded"),
+            post(reset, "Reset a subscription to a message ID")
+                .body("a message ID, and whether that message is excluded"),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/resetcursor/{timestamp}",
-            post(reset_to_time, "Reset a subscription to a publish time, in milliseconds since the Unix epoch"),
+            post(
+                reset_to_time,
+                "Reset a subscription to a publish time, in milliseconds since the Unix epoch",
+            ),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/skip_all",
@@ -68,11 +73,17 @@ pub(super) fn routes() -> Api {
         )
         .route(
             "/{tenant}/{namespace}/{topic}/subscription/{subscription}/expireMessages/{seconds}",
-            post(expire, "Expire the messages of a subscription that are older than the given number of seconds"),
+            post(
+                expire,
+                "Expire the messages of a subscription that are older than the given number of seconds",
+            ),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/all_subscription/expireMessages/{seconds}",
-            post(expire, "Expire the messages of all subscriptions that are older than the given number of seconds"),
+            post(
+                expire,
+                "Expire the messages of all subscriptions that are older than the given number of seconds",
+            ),
         )
 }
 
@@ -131,7 +142,8 @@ fn shown(admin: &Admin, (position, entry): &Placed) -> Result<Response, Refusal>
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     let place = ("X-Pulsar-Message-ID", format!("{}:{}", position.ledger, position.entry));
     for (name, value) in std::iter::once(place).chain(headers) {
-        let name = HeaderName::from_bytes(name.as_bytes()).expect("header names contain only letters and dashes");
+        let name =
+            HeaderName::from_bytes(name.as_bytes()).expect("header names contain only letters and dashes");
         // Omit a value that is invalid in a header, such as a key with a line feed, and still return the
         // message.
         if let Ok(value) = HeaderValue::from_str(&value) {

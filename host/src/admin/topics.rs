@@ -31,12 +31,15 @@ const BUNDLE: &str = "0x00000000_0xffffffff";
 /// Returns the routes under `/admin/v2/{domain}`.
 pub(super) fn routes(domain: Domain) -> Api {
     const PROPERTIES: &str = "a map of properties: {\"env\": \"prod\"}";
-    let one = get(partitioned, "List the partitioned topics of a namespace (the topic segment must be `partitioned`)")
-        .query(&["includeSystemTopic"])
-        .put(create, "Create a non-partitioned topic")
-        .body(PROPERTIES)
-        .delete(delete, "Delete a non-partitioned topic")
-        .query(&["force"]);
+    let one = get(
+        partitioned,
+        "List the partitioned topics of a namespace (the topic segment must be `partitioned`)",
+    )
+    .query(&["includeSystemTopic"])
+    .put(create, "Create a non-partitioned topic")
+    .body(PROPERTIES)
+    .delete(delete, "Delete a non-partitioned topic")
+    .query(&["force"]);
     let partitions = get(partitions, "Get the partition count of a topic")
         .query(&["checkAllowAutoCreation"])
         .put(create_partitioned, "Create a partitioned topic")
@@ -67,7 +70,10 @@ pub(super) fn routes(domain: Domain) -> Api {
         )
         .route(
             "/{tenant}/{namespace}/{topic}/internalStats",
-            get(ledgers::internal_stats, "Get the internal stats (ledgers and cursors) of a topic or partition"),
+            get(
+                ledgers::internal_stats,
+                "Get the internal stats (ledgers and cursors) of a topic or partition",
+            ),
         )
         .route(
             "/{tenant}/{namespace}/{topic}/partitioned-stats",
@@ -79,10 +85,7 @@ pub(super) fn routes(domain: Domain) -> Api {
             ]),
         )
         .route("/{tenant}/{namespace}/{topic}/properties", properties)
-        .route(
-            "/{tenant}/{namespace}/{topic}/unload",
-            put(unload, "Unload a topic; its clients reconnect"),
-        )
+        .route("/{tenant}/{namespace}/{topic}/unload", put(unload, "Unload a topic; its clients reconnect"))
         .merge(subscriptions::routes())
         .merge(stored::routes())
         .merge(backlogs::of_topics())
@@ -254,7 +257,9 @@ async fn delete(
     Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, Refusal> {
     if info(&admin, &name)?.partitions.is_some() {
-        return Err(Refusal::conflict(format!("{name} is a partitioned topic; delete it through …/partitions")));
+        return Err(Refusal::conflict(format!(
+            "{name} is a partitioned topic; delete it through …/partitions"
+        )));
     }
     delete_written(&admin, &name, params.force).await
 }
@@ -487,7 +492,10 @@ impl Admin {
 
 pub(super) fn info(admin: &Admin, name: &TopicName) -> Result<TopicInfo, Refusal> {
     admin.broker.info(name).ok_or_else(|| match admin.broker.info(&name.base()) {
-        Some(_) => Refusal::conflict(format!("{name} is a partition of {}; specify the partitioned topic instead", name.base())),
+        Some(_) => Refusal::conflict(format!(
+            "{name} is a partition of {}; specify the partitioned topic instead",
+            name.base()
+        )),
         None => not_found(name),
     })
 }

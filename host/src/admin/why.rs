@@ -14,7 +14,8 @@ use super::{Admin, Shared};
 use crate::rocketmq::{Diagnosis, is_message_id as is_rocketmq_id};
 
 pub(super) fn routes() -> Api {
-    let why = get(why, "Get the delivery state of a message on a subscription, and the filter decisions about it");
+    let why =
+        get(why, "Get the delivery state of a message on a subscription, and the filter decisions about it");
     Api::new().route("/message/why", why.query(&["topic", "subscription", "message", "again"]))
 }
 

@@ -55,9 +55,9 @@ pub(super) fn in_a_list(extension: &Extension) -> Option<String> {
     let candidate = extension.other.get("candidate")?;
     let text = |member: &str| candidate.get(member).and_then(Value::as_str).unwrap_or("?");
     let (class, version, state) = (&extension.class, text("version"), text("state"));
-    candidate
-        .is_object()
-        .then(|| format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})"))
+    candidate.is_object().then(|| {
+        format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})")
+    })
 }
 
 /// Registers a component as the candidate of its class.
@@ -194,7 +194,9 @@ fn print(diff: &Diff) {
     table.print();
     for failure in &diff.failures {
         let (kind, messages, reason) = (&failure.kind, failure.messages, &failure.last_reason);
-        output::paragraph(&format!("the candidate failed on {messages} messages ({kind}); last error: {reason}"));
+        output::paragraph(&format!(
+            "the candidate failed on {messages} messages ({kind}); last error: {reason}"
+        ));
     }
 }
 

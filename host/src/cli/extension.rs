@@ -175,14 +175,16 @@ impl Extension {
                         Some(config) => admin.set_extension_config(&class, config).await?,
                         None => admin.remove_extension_config(&class).await?,
                     }
-                    let now =
-                        if config.is_some() { "is configured" } else { "is no longer configured" };
+                    let now = if config.is_some() { "is configured" } else { "is no longer configured" };
                     done(global.output, &format!("{class} {now}"))
                 })
             }
             Self::Remove { class, shadow: true, .. } => on_runtime(async {
                 global.admin()?.remove_candidate(&class).await?;
-                done(global.output, &format!("removed the candidate of {class}; the active version is unchanged"))
+                done(
+                    global.output,
+                    &format!("removed the candidate of {class}; the active version is unchanged"),
+                )
             }),
             Self::Remove { class, scope: Some(scope), .. } => on_runtime(async {
                 global.admin()?.remove_from_group(&class, &scope).await?;
@@ -203,9 +205,7 @@ pub(super) fn read_config(given: &str) -> anyhow::Result<Value> {
     }
     match weir_text::read(Path::new(given)) {
         Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{given} is not valid JSON")),
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            Err(anyhow!("cannot read {given}: {error}"))
-        }
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(anyhow!("cannot read {given}: {error}")),
         // A configuration can be any JSON value, such as `5` or `true`.
         Err(error) => from_slice(given.as_bytes()).map_err(|_no_json| {
             anyhow!(

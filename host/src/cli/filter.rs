@@ -176,7 +176,9 @@ fn is_of_same(one: &Binding, other: &Binding) -> bool {
 /// Returns the warning for a bound filter that is not registered.
 fn not_registered(filter: &str, on_failure: Policy, of: &str) -> String {
     let meanwhile = match on_failure {
-        Policy::Deliver => format!("until it is, messages are delivered to {of} without being evaluated by it"),
+        Policy::Deliver => {
+            format!("until it is, messages are delivered to {of} without being evaluated by it")
+        }
         Policy::Withhold | Policy::Discard => format!("until it is, nothing is delivered to {of}"),
     };
     format!(

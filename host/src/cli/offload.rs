@@ -57,8 +57,10 @@ pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::
                 let partition = if all.len() > 1 { format!("{}: ", one.topic) } else { String::new() };
                 output::line(&format!("{partition}{}", one.status.tell(&one.topic)));
                 if matches!(one.status, OffloadStatus::Success { .. }) && one.total_bytes == 0 {
-                    output::line("No ledger was offloaded: each is either already offloaded or still open for \
-                         writing");
+                    output::line(
+                        "No ledger was offloaded: each is either already offloaded or still open for \
+                         writing",
+                    );
                 }
             }
         }

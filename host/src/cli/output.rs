@@ -196,7 +196,8 @@ fn after_admin_call(error: &AdminError) -> Option<String> {
 fn after_request(error: &weir_client::Error) -> Option<String> {
     match error {
         weir_client::Error::Connect { .. } => Some(
-            "is weir running at that address? Set another one with --service-url or WEIR_SERVICE_URL".to_owned(),
+            "is weir running at that address? Set another one with --service-url or WEIR_SERVICE_URL"
+                .to_owned(),
         ),
         weir_client::Error::Protocol(_) => Some(
             "is that weir's Pulsar address? Set another one with --service-url or WEIR_SERVICE_URL"
@@ -208,8 +209,7 @@ fn after_request(error: &weir_client::Error) -> Option<String> {
 }
 
 /// Hint for a missing namespace. The CLI has no command that creates one.
-const NAMESPACES: &str =
-    "public/default exists by default; create other namespaces with PUT \
+const NAMESPACES: &str = "public/default exists by default; create other namespaces with PUT \
          /admin/v2/namespaces/TENANT/NAMESPACE";
 
 /// Returns whether an error message reports a missing namespace or tenant.

@@ -30,7 +30,8 @@ impl Serve {
         let mut settings = Vec::new();
         for (key, folder) in [("storage.data", &self.data), ("plugins.folder", &self.plugins)] {
             if let Some(folder) = folder {
-                let folder = folder.to_str().with_context(|| format!("{} is not valid UTF-8", folder.display()))?;
+                let folder =
+                    folder.to_str().with_context(|| format!("{} is not valid UTF-8", folder.display()))?;
                 settings.push(format!("{key}={folder}"));
             }
         }

@@ -218,7 +218,9 @@ async fn left_of(admin: &Admin, topic: &str) -> Vec<String> {
         Err(error) if error.status().is_some_and(|status| status.as_u16() == 404) => Vec::new(),
         Err(error) => {
             let reason = output::in_words(&error.into());
-            return vec![format!("cannot check for remaining bindings of the topic (see weir filter list): {reason}")];
+            return vec![format!(
+                "cannot check for remaining bindings of the topic (see weir filter list): {reason}"
+            )];
         }
     };
     let of_it = bindings.iter().filter(|binding| binding.topic.as_deref() == Some(topic));
@@ -413,7 +415,11 @@ mod tests {
         let broken = server(&[("bindings", 500, r#"{"reason": "on fire"}"#)]).await;
         let said = left_of(&broken, TOPIC).await;
         assert!(said.len() == 1 && said[0].contains("on fire"), "{said:?}");
-        assert_eq!(left_of(&server(&[]).await, TOPIC).await, Vec::<String>::new(), "a server without bindings");
+        assert_eq!(
+            left_of(&server(&[]).await, TOPIC).await,
+            Vec::<String>::new(),
+            "a server without bindings"
+        );
         const ONE_OF_TWO: &str = r#"[{"topic": "persistent://public/default/flights", "filters": []},
             {"pattern": "a", "filters": []}]"#;
         let bound = left_of(&server(&[("bindings", 200, ONE_OF_TWO)]).await, TOPIC).await;

@@ -60,8 +60,10 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     let [keeps_size, keeps_time] =
         [storage.retention_size != Some(ByteSize(0)), storage.retention_time != Some(Duration::ZERO)];
     let keeps_nothing = |other| {
-        format!("has no effect while {other} is 0, because a ledger is deleted when either limit is reached; \
-             use \"unlimited\" to disable a limit")
+        format!(
+            "has no effect while {other} is 0, because a ledger is deleted when either limit is reached; \
+             use \"unlimited\" to disable a limit"
+        )
     };
     found.require("storage.retention-size", !keeps_size || keeps_time, || {
         keeps_nothing("storage.retention-time")
@@ -164,13 +166,14 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
             "has a property with an empty name, which clients cannot send".to_owned()
         });
         if let Some(version) = rule.client_version.as_deref().filter(|version| version.contains('*')) {
-            found.add(
-                key,
-                format!("has the client-version {version:?}; expected a version prefix without *"),
-            );
+            found
+                .add(key, format!("has the client-version {version:?}; expected a version prefix without *"));
         }
         if let Some(first) = listing.rules[..at].iter().position(|first| first.covers(rule)) {
-            found.add(key, format!("is unreachable: listing.rules[{first}] matches every client that it matches"));
+            found.add(
+                key,
+                format!("is unreachable: listing.rules[{first}] matches every client that it matches"),
+            );
         }
         let (n, most) = (rule.properties.len(), listing.max_properties);
         found.require(key, n <= most, || {
@@ -207,8 +210,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
 /// Fails unless every directive has a level. `EnvFilter` treats a bare word as a target, so a misspelled
 /// level would silence all other logging.
 pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
-    let expected =
-        "expected a comma-separated list of levels (error, warn, info, debug, trace, off) or \
+    let expected = "expected a comma-separated list of levels (error, warn, info, debug, trace, off) or \
              target=level pairs";
     let mut depth = 0_usize;
     let directives = text.split(|c: char| {
@@ -279,8 +281,10 @@ fn listen(listen: &Listen, is_gateway: bool, found: &mut Findings) {
         for (key, address) in addresses {
             let is_taken = host_and_port(address).is_some_and(|own| meet(own, (host, port - 2)));
             found.require(key, !is_taken, || {
-                format!("is {address:?}, which conflicts with listen.rocketmq-broker: the broker also \
-                     listens two ports lower")
+                format!(
+                    "is {address:?}, which conflicts with listen.rocketmq-broker: the broker also \
+                     listens two ports lower"
+                )
             });
         }
     }
@@ -474,8 +478,10 @@ fn bindings(config: &Config, found: &mut Findings) {
         let names = (binding.target.clone(), binding.subscription.clone());
         if let Some(first) = before.iter().position(|(_, known)| *known == names) {
             let (first, _) = &before[first];
-            let reason =
-                format!("has the same {} and subscription as bindings[{first}]; remove one of them", kind(entry));
+            let reason = format!(
+                "has the same {} and subscription as bindings[{first}]; remove one of them",
+                kind(entry)
+            );
             found.add(&key, reason);
             continue;
         }

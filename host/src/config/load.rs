@@ -159,8 +159,7 @@ pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
     }
     wrong.extend(mistaken);
 
-    let config =
-        parse(&table).expect("each value parsed separately, and values are independent");
+    let config = parse(&table).expect("each value parsed separately, and values are independent");
     // A value that failed to parse has its default, so conflicts with it would be spurious.
     let of_unread = |key: &str| unread.iter().any(|unread| is_at_or_below(key, unread));
     let rest = problems(&config)

@@ -31,7 +31,10 @@ fn sample_file_lists_every_key_with_its_default() {
     let defaults = toml::Table::try_from(Config::default()).unwrap();
     for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
         for key in keys.keys() {
-            assert!(shown.get(section).and_then(|s| s.get(key)).is_some(), "{section}.{key} is missing from the sample file");
+            assert!(
+                shown.get(section).and_then(|s| s.get(key)).is_some(),
+                "{section}.{key} is missing from the sample file"
+            );
         }
     }
 }
@@ -106,9 +109,17 @@ fn unknown_key_reports_its_origin_and_a_suggestion() {
     );
     refused("[listn]\n", &[], &["line 1: listn is not a known key; did you mean `listen`?"]);
     refused("", &["limits.conections=5"], &["--set limits.conections=5: ", "did you mean `connections`?"]);
-    refused("", &["x.y=5"], &["--set x.y=5: x.y is not a known key: there is no section `x`; expected one of "]);
+    refused(
+        "",
+        &["x.y=5"],
+        &["--set x.y=5: x.y is not a known key: there is no section `x`; expected one of "],
+    );
     let binding = "[[bindings]]\ntopic = 'a'\nfilters = ['a']\nsubscribtion = 's'";
-    refused(binding, &[], &["line 4: bindings[0].subscribtion is not a known key; did you mean `subscription`?"]);
+    refused(
+        binding,
+        &[],
+        &["line 4: bindings[0].subscribtion is not a known key; did you mean `subscription`?"],
+    );
     for (name, meant) in [
         ("WEIR_LIMITS_KEEPALIVE", "WEIR_LIMITS_KEEP_ALIVE"),
         ("WEIR_LISTN_PULSAR", "WEIR_LISTEN_PULSAR"),
@@ -155,10 +166,7 @@ const REFUSED: &[(&str, &str)] = &[
         "storage.retention-time=-1",
         "expected a number and a unit, as in \"50ms\" or \"7days\", or \"unlimited\"",
     ),
-    (
-        "storage.retention-time=1h",
-        "storage.retention-time has no effect while storage.retention-size is 0",
-    ),
+    ("storage.retention-time=1h", "storage.retention-time has no effect while storage.retention-size is 0"),
     ("storage.retention-size=unlimited", "has no effect while storage.retention-time is 0"),
     ("storage.retention-check=0s", "storage.retention-check is 0s, expected at least 10ms"),
     ("offload.to=ftp://host/folder", "unknown scheme ftp://; expected s3://, gs://, azure:// or a directory"),
@@ -200,7 +208,10 @@ const REFUSED: &[(&str, &str)] = &[
         "contains \"nowhere\", expected host:port, such as \"10.0.0.7:9876\"",
     ),
     ("plugins.folder=", "plugins.folder is empty, expected a directory"),
-    ("plugins.folder=data/extensions/artifacts", "which is inside data/extensions, a directory reserved for weir"),
+    (
+        "plugins.folder=data/extensions/artifacts",
+        "which is inside data/extensions, a directory reserved for weir",
+    ),
     ("plugins.poll=0s", "plugins.poll is 0s, expected at least 10ms"),
     ("plugins.native-sha256=['abc']", "contains \"abc\", expected 64 hex digits"),
     ("plugins.max-native-libraries=1000000", "expected at most 100000"),
@@ -258,7 +269,10 @@ const REFUSED: &[(&str, &str)] = &[
     ("limits.admin-idle=0s", "expected at least 1ms"),
     ("limits.judging-threads=1000000", "expected at most 1024"),
     ("limits.drain-timeout=1000years", "expected at most 1year"),
-    ("log.filter=inof", "log.filter is \"inof\", in which \"inof\" has no valid level; expected a comma-separated list"),
+    (
+        "log.filter=inof",
+        "log.filter is \"inof\", in which \"inof\" has no valid level; expected a comma-separated list",
+    ),
     ("log.filter=info,fjall=loud", "in which \"fjall=loud\" has no valid level"),
     ("log.filter=", "has no valid level"),
     ("log.filter=weir[{=debug", "log.filter is \"weir[{=debug\""),
@@ -431,7 +445,11 @@ fn valid_log_filters_are_accepted() {
 fn invalid_bindings_are_rejected() {
     let one = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
     let pattern = one("pattern = 'public/default/('");
-    refused(&pattern, &[], &["bindings[0] is invalid: invalid pattern \"public/default/(\"", "unclosed group"]);
+    refused(
+        &pattern,
+        &[],
+        &["bindings[0] is invalid: invalid pattern \"public/default/(\"", "unclosed group"],
+    );
     let flights = one("topic = 'flights'\nsubscription = 's'");
     let full = one("topic = 'persistent://public/default/flights'\nsubscription = 's'");
     let twice = format!("{flights}{}{full}", one("topic = 'flights'"));

@@ -24,9 +24,7 @@ impl Connection<'_> {
             AckType::Cumulative if request.message_id.len() == 1 => AckKind::Cumulative,
             AckType::Cumulative => {
                 let n = request.message_id.len();
-                return Err(Ended::Violation(format!(
-                    "a cumulative ACK has {n} message ids, expected one"
-                )));
+                return Err(Ended::Violation(format!("a cumulative ACK has {n} message ids, expected one")));
             }
         };
         let Some(consuming) = self.consumers.get(&request.consumer_id) else {

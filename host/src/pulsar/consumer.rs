@@ -246,7 +246,10 @@ fn key_ranges(meta: &KeySharedMeta) -> Option<Result<KeyRanges, Refused>> {
     let range = |range: &IntRange| {
         let ends = KeyHash::try_from(range.start).ok().zip(KeyHash::try_from(range.end).ok());
         ends.filter(|(start, end)| start <= end).map(|(start, end)| start..=end).ok_or_else(|| {
-            let text = format!("invalid key hash range {}-{}: expected ascending bounds from 0 to 65535", range.start, range.end);
+            let text = format!(
+                "invalid key hash range {}-{}: expected ascending bounds from 0 to 65535",
+                range.start, range.end
+            );
             Refused::new(ServerError::ConsumerAssignError, text)
         })
     };

@@ -219,8 +219,9 @@ impl Connection<'_> {
 
 /// Returns the error for a connection that has reached its limit of producers and consumers.
 pub(super) fn too_many(limit: usize) -> Refused {
-    let text =
-        format!("too many producers and consumers on this connection; the limit is {limit} \
-             (limits.handles-per-connection)");
+    let text = format!(
+        "too many producers and consumers on this connection; the limit is {limit} \
+             (limits.handles-per-connection)"
+    );
     Refused::new(ServerError::TooManyRequests, text)
 }

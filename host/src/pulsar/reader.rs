@@ -76,8 +76,7 @@ impl FrameReader {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) if self.buffer.len() - checked < SMALL_BUFFER_BYTES && self.memory.has_waiters() => {
-                    let reason =
-                        "the peer stalled in the middle of a large frame while other connections \
+                    let reason = "the peer stalled in the middle of a large frame while other connections \
                              wait for memory";
                     return Err(Ended::Violation(reason.to_owned()));
                 }

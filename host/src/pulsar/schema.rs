@@ -40,7 +40,8 @@ impl WantedVersion {
             Some([]) => Ok(Self::PlainBytes),
             Some(bytes) => {
                 bytes.try_into().map(u64::from_be_bytes).map(Self::Number).map_err(|_its_length_is_told| {
-                    let text = format!("a schema version must have 8 bytes, but this one has {}", bytes.len());
+                    let text =
+                        format!("a schema version must have 8 bytes, but this one has {}", bytes.len());
                     Refused::new(ServerError::IncompatibleSchema, text)
                 })
             }

@@ -33,10 +33,7 @@ impl Connection<'_> {
             if self.producers.contains_key(&send.producer_id) || self.was_closed(send.producer_id) {
                 return Ok(());
             }
-            return Err(Ended::Violation(format!(
-                "SEND for unknown producer {}",
-                send.producer_id
-            )));
+            return Err(Ended::Violation(format!("SEND for unknown producer {}", send.producer_id)));
         };
         let messages = match accept(send, &entry, self.service.limits.max_message_size.bytes()) {
             Ok(messages) => messages,
@@ -107,7 +104,9 @@ fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<
 }
 
 fn marker() -> Refused {
-    Refused::not_allowed("marker messages belong to geo-replication and transactions, which are not supported")
+    Refused::not_allowed(
+        "marker messages belong to geo-replication and transactions, which are not supported",
+    )
 }
 
 /// Verifies the checksum and parses the entry. Returns it with the number of messages that a consumer will

@@ -229,7 +229,9 @@ async fn pipelined_requests_are_answered_in_order() {
     let Command::LookupTopicResponse(found) = next() else { panic!("expected a lookup response") };
     assert_eq!((found.request_id, found.response), (2, Some(1)));
     assert_eq!(found.broker_service_url, Some(format!("pulsar://{}", host.address)));
-    let Command::PartitionedTopicMetadataResponse(partitions) = next() else { panic!("expected partition metadata") };
+    let Command::PartitionedTopicMetadataResponse(partitions) = next() else {
+        panic!("expected partition metadata")
+    };
     assert_eq!((partitions.request_id, partitions.response, partitions.partitions), (3, Some(0), Some(0)));
 }
 
@@ -244,7 +246,11 @@ async fn protocol_violation_closes_only_that_connection() {
         ("a command before CONNECT", false, &frame_of(lookup("a", 1))),
         ("a second CONNECT", true, &frame_of(connect())),
         ("an unknown command type", true, b"\x00\x00\x00\x06\x00\x00\x00\x02\x08\x63"),
-        ("a server-to-client command", true, &frame_of(weir_wire::pulsar::command::CommandSuccess::default())),
+        (
+            "a server-to-client command",
+            true,
+            &frame_of(weir_wire::pulsar::command::CommandSuccess::default()),
+        ),
         ("LOOKUP without its topic", true, b"\x00\x00\x00\x0b\x00\x00\x00\x07\x08\x17\xba\x01\x02\x10\x01"),
         ("SEND for an unknown producer", true, &send_to_nobody),
         ("FLOW with zero permits", true, &frame_of(CommandFlow { consumer_id: 1, message_permits: 0 })),
@@ -272,13 +278,17 @@ async fn invalid_name_fails_only_its_request() {
     let invalid = ServerError::InvalidTopicName as i32;
 
     peer.send(lookup("x://a/b/c", 10)).await;
-    let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("expected a lookup response") };
+    let Command::LookupTopicResponse(answer) = peer.command().await else {
+        panic!("expected a lookup response")
+    };
     assert_eq!((answer.request_id, answer.response, answer.error), (10, Some(2), Some(invalid)));
 
     let metadata =
         CommandPartitionedTopicMetadata { topic: "a/b".into(), request_id: 11, ..Default::default() };
     peer.send(metadata).await;
-    let Command::PartitionedTopicMetadataResponse(answer) = peer.command().await else { panic!("expected partition metadata") };
+    let Command::PartitionedTopicMetadataResponse(answer) = peer.command().await else {
+        panic!("expected partition metadata")
+    };
     assert_eq!((answer.request_id, answer.response, answer.error), (11, Some(1), Some(invalid)));
 
     let requests: [Command; 3] = [
@@ -439,7 +449,9 @@ async fn peer_that_never_reads_is_closed() {
     peer.send(subscribe("t", 2, 3)).await;
     let flow = frame_of(CommandFlow { consumer_id: 2, message_permits: 100 });
     let talking = async { while peer.socket.write_all(&flow).await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, talking).await.expect("the connection is closed although the peer keeps sending");
+    tokio::time::timeout(PATIENCE, talking)
+        .await
+        .expect("the connection is closed although the peer keeps sending");
 }
 
 #[tokio::test]
@@ -477,7 +489,9 @@ async fn listings_beyond_pending_limit_are_all_answered() {
     let together: Vec<u8> = (0..100).flat_map(|request_id| frame_of(list(request_id))).collect();
     peer.write(&together).await;
     for request_id in 0..100 {
-        let Command::GetTopicsOfNamespaceResponse(answer) = peer.command().await else { panic!("expected a topic list") };
+        let Command::GetTopicsOfNamespaceResponse(answer) = peer.command().await else {
+            panic!("expected a topic list")
+        };
         assert_eq!(answer.request_id, request_id);
     }
 }

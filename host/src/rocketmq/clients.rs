@@ -154,11 +154,7 @@ impl Peer {
             check_topic_name(&data.topic)?;
             let error: String = error.to_string().chars().take(MAX_TOLD).collect();
             // The response can only accept or reject, and RocketMQ accepts this expression.
-            warn!(
-                group,
-                topic = data.topic,
-                "ignoring part of an expression, as RocketMQ does: {error}"
-            );
+            warn!(group, topic = data.topic, "ignoring part of an expression, as RocketMQ does: {error}");
         }
         Ok(Answer::done())
     }

@@ -63,9 +63,10 @@ impl Peer {
         if self.remote.ip().to_canonical().is_loopback() {
             return Ok(());
         }
-        let remark =
-            format!("{what} can be deleted only from the broker's own machine, because this request carries \
-                 no token");
+        let remark = format!(
+            "{what} can be deleted only from the broker's own machine, because this request carries \
+                 no token"
+        );
         Err(Refused::new(Fault::Forbidden, remark))
     }
 }

@@ -161,7 +161,9 @@ impl Service {
         let state = |state, reason: &str| (state, reason.to_owned());
         if stored.is_delayed {
             return match self.has_passed(later::GROUP, stored) {
-                true => state("delayed", "was sent with a delay, and has left the queue that this id refers to"),
+                true => {
+                    state("delayed", "was sent with a delay, and has left the queue that this id refers to")
+                }
                 false => state("delayed", "is waiting for the delay that its producer requested"),
             };
         }
@@ -174,9 +176,10 @@ impl Service {
             let dead_letter = ("quarantined", format!("got no verdict, and was moved to {DEAD}{group}"));
             return match last.outcome {
                 OutcomeKind::Rejected => state("rejected", "was filtered out by the group's filter"),
-                OutcomeKind::Discarded => {
-                    state("discarded", "caused a filter failure, and was skipped under its binding's failure policy")
-                }
+                OutcomeKind::Discarded => state(
+                    "discarded",
+                    "caused a filter failure, and was skipped under its binding's failure policy",
+                ),
                 OutcomeKind::Rescheduled | OutcomeKind::Withheld if has_no_retries => dead_letter,
                 OutcomeKind::Withheld if is_given_up => dead_letter,
                 OutcomeKind::Withheld => {

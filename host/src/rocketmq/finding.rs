@@ -238,7 +238,9 @@ impl Peer {
         if found.messages.is_empty() {
             let remark = match found.is_all {
                 true => "can not find message, maybe time range not correct",
-                false => "no matching message among those that could be scanned in time; specify a time range",
+                false => {
+                    "no matching message among those that could be scanned in time; specify a time range"
+                }
             };
             return Err(Refused::new(Fault::NotFound, remark));
         }

@@ -108,7 +108,10 @@ pub(super) struct Subscriber<'a> {
 
 impl Service {
     /// Returns the delay topic and the queue number for a level (from 1).
-    pub(super) async fn level(self: &Arc<Self>, delay_level: usize) -> Result<(Arc<QueueTopic>, usize), Refused> {
+    pub(super) async fn level(
+        self: &Arc<Self>,
+        delay_level: usize,
+    ) -> Result<(Arc<QueueTopic>, usize), Refused> {
         let levels = self.later.levels.len();
         let topic = self.queues.create(TOPIC, u32::try_from(levels).unwrap_or(u32::MAX)).await?;
         self.later.attend(self, &topic);

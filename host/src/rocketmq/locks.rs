@@ -72,7 +72,9 @@ fn checked(frame: &Frame) -> Result<LockRequest, Refused> {
     request.mq_set.iter().try_for_each(|queue| check_topic_name(&queue.topic))?;
     let has_long_broker = request.mq_set.iter().any(|queue| queue.broker_name.len() > MAX_GROUP_NAME);
     if has_long_broker || request.client_id.len() > MAX_CLIENT_ID {
-        let remark = format!("clientId may have at most {MAX_CLIENT_ID} bytes, and brokerName at most {MAX_GROUP_NAME}");
+        let remark = format!(
+            "clientId may have at most {MAX_CLIENT_ID} bytes, and brokerName at most {MAX_GROUP_NAME}"
+        );
         return Err(Refused::new(Fault::Request, remark));
     }
     Ok(request)
@@ -116,9 +118,17 @@ mod tests {
         assert_eq!(ids(&locks.lock(request("b", &[1, 2]), start)), [2]);
         assert_eq!(ids(&locks.lock(request("a", &[0]), start + LEASE / 2)), [0], "renewed");
         let later = start + LEASE;
-        assert_eq!(ids(&locks.lock(request("b", &[0, 1]), later)), [1], "the lease that was not renewed has expired");
+        assert_eq!(
+            ids(&locks.lock(request("b", &[0, 1]), later)),
+            [1],
+            "the lease that was not renewed has expired"
+        );
         locks.unlock(request("b", &[0]));
-        assert_eq!(ids(&locks.lock(request("b", &[0]), later)), Vec::<i32>::new(), "only the owner can unlock a queue");
+        assert_eq!(
+            ids(&locks.lock(request("b", &[0]), later)),
+            Vec::<i32>::new(),
+            "only the owner can unlock a queue"
+        );
         locks.unlock(request("a", &[0]));
         assert_eq!(ids(&locks.lock(request("b", &[0]), later)), [0]);
     }

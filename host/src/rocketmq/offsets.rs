@@ -68,9 +68,10 @@ impl Peer {
             ));
         };
         if (topic, group) == (later::TOPIC, later::GROUP) {
-            let remark =
-                format!("cannot change the offsets of {group} in {topic}: they record which delayed messages \
-                     were delivered");
+            let remark = format!(
+                "cannot change the offsets of {group} in {topic}: they record which delayed messages \
+                     were delivered"
+            );
             return Err(Refused::new(Fault::Forbidden, remark));
         }
         Ok(self.service.queues.commit(group, queue, offset)?)

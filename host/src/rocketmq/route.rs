@@ -128,7 +128,9 @@ impl Peer {
 fn check_settings(header: &CreateTopic) -> Result<(), String> {
     let CreateTopic { perm, read_queue_nums: read, write_queue_nums: write, .. } = *header;
     if perm != READ_WRITE {
-        return Err(format!("perm is {perm}, expected {READ_WRITE}: topics are always readable and writable"));
+        return Err(format!(
+            "perm is {perm}, expected {READ_WRITE}: topics are always readable and writable"
+        ));
     }
     if read != write {
         return Err(format!("readQueueNums is {read} and writeQueueNums is {write}; they must be equal"));

@@ -237,7 +237,9 @@ fn measure<'a>(
                 return refuse("a message in a batch cannot be delayed");
             }
             if is_half_message(text) || properties::get(text, properties::REPLY_TO).is_some() {
-                return refuse("a message in a batch cannot be transactional or a request that expects a reply");
+                return refuse(
+                    "a message in a batch cannot be transactional or a request that expects a reply",
+                );
             }
         }
         (n, bytes) = (n + 1, bytes + body.len() + text.len());

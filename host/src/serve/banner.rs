@@ -53,7 +53,9 @@ fn render(facts: &Facts<'_>) -> String {
                 ));
             }
             None => {
-                line(format_args!("token    required to change extensions and bindings (--token, WEIR_TOKEN)"));
+                line(format_args!(
+                    "token    required to change extensions and bindings (--token, WEIR_TOKEN)"
+                ));
             }
         }
     }

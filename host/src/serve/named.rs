@@ -61,9 +61,10 @@ impl Named {
         let key = if listing.config.is_some() { "listing.config" } else { "listing.class" };
         match extensions.fit(&listing.class, Some(Kind::Lister), listing.config.as_ref()) {
             Fit::Right => {}
-            Fit::Wrong(reason) => named
-                .wrong
-                .push((key.to_owned(), format!("cannot be used, so topic listing would be unavailable: {reason}"))),
+            Fit::Wrong(reason) => named.wrong.push((
+                key.to_owned(),
+                format!("cannot be used, so topic listing would be unavailable: {reason}"),
+            )),
             Fit::Unknown(reason) if seen == Seen::Whole => named.wrong.push((
                 key.to_owned(),
                 format!(
@@ -289,6 +290,9 @@ mod tests {
             "{untold:?}"
         );
         assert!(untold[0].contains("in /tmp, which is mounted noexec"), "{untold:?}");
-        assert!(!lets_no_code_run(Path::new(env!("CARGO_MANIFEST_DIR"))), "the build directory must allow execution");
+        assert!(
+            !lets_no_code_run(Path::new(env!("CARGO_MANIFEST_DIR"))),
+            "the build directory must allow execution"
+        );
     }
 }

@@ -32,7 +32,10 @@ fn failed_startup_generates_no_token() {
     fs::create_dir(home.path().join("data")).unwrap();
     open(home.path(), unknown_lister).unwrap_err();
     let token = open(home.path(), |_config| {}).unwrap().unwrap();
-    assert!(token.made.is_some_and(|file| file.exists()), "the token must be newly generated so that it is shown");
+    assert!(
+        token.made.is_some_and(|file| file.exists()),
+        "the token must be newly generated so that it is shown"
+    );
     assert_eq!(open(home.path(), |_config| {}).unwrap().unwrap().made, None);
 }
 

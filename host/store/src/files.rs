@@ -222,13 +222,8 @@ impl Bodies<'_> {
             None => if_there(File::open(files.path(id)))?.ok_or_else(|| damaged("is missing"))?,
         };
         let (_, file) = self.open.insert((id, file));
-        read_body(file, extent)?.ok_or_else(|| {
-            damaged(&format!(
-                "is corrupt at bytes {} to {}",
-                extent.position,
-                extent.end()
-            ))
-        })
+        read_body(file, extent)?
+            .ok_or_else(|| damaged(&format!("is corrupt at bytes {} to {}", extent.position, extent.end())))
     }
 }
 

@@ -266,7 +266,8 @@ impl Input<'_> {
             return Err(StoreError::damaged("a stored string is truncated"));
         };
         self.0 = rest;
-        String::from_utf8(head.to_vec()).map_err(|_not_text| StoreError::damaged("a stored string is not valid UTF-8"))
+        String::from_utf8(head.to_vec())
+            .map_err(|_not_text| StoreError::damaged("a stored string is not valid UTF-8"))
     }
 }
 

@@ -159,9 +159,7 @@ pub enum StoreError {
         expected: u32,
     },
     /// The data directory no longer exists.
-    #[error(
-        "data directory {folder} is missing or has been replaced; restore it or stop weir"
-    )]
+    #[error("data directory {folder} is missing or has been replaced; restore it or stop weir")]
     Gone {
         /// Path of the directory.
         folder: String,

@@ -118,11 +118,17 @@ fn check(store: &Store, told: &Told) -> Result<usize, Failure> {
         stored.insert(entry.position, entry.bytes.len() as u64);
     }
     let first = stored.keys().next().map_or(told.deleting, |first| first.ledger);
-    assert!(first >= told.deleted, "trimmed ledger {first} reappeared; the first retained ledger is {}", told.deleted);
+    assert!(
+        first >= told.deleted,
+        "trimmed ledger {first} reappeared; the first retained ledger is {}",
+        told.deleted
+    );
     for (at, bytes) in &told.acknowledged {
         match stored.get(at) {
             Some(found) => assert_eq!(found, bytes, "{at:?}"),
-            None => assert!(at.ledger < told.deleting, "{at:?} was acknowledged and not trimmed, but is missing"),
+            None => {
+                assert!(at.ledger < told.deleting, "{at:?} was acknowledged and not trimmed, but is missing")
+            }
         }
     }
     let ledgers = log.ledgers(TOPIC)?;

@@ -47,9 +47,12 @@ impl FromStr for Share {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad =
-            || format!("{text:?} is not a percentage; expected a number from 0 to 100 followed by %, as in \
-                 \"0.5%\"");
+        let bad = || {
+            format!(
+                "{text:?} is not a percentage; expected a number from 0 to 100 followed by %, as in \
+                 \"0.5%\""
+            )
+        };
         let number = text.trim().strip_suffix('%').ok_or_else(bad)?.trim_end();
         let (whole, behind) = number.split_once('.').unwrap_or((number, "0"));
         let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());

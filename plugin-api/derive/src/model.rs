@@ -48,7 +48,10 @@ impl Model {
             Data::Struct(data) => Shape::Struct(read_fields(&data.fields)?),
             Data::Enum(data) => Shape::Enum(data.variants.iter().map(read_variant).collect::<Result<_>>()?),
             Data::Union(data) => {
-                return Err(Error::new_spanned(data.union_token, "`Config` cannot be derived for a union; use a struct"));
+                return Err(Error::new_spanned(
+                    data.union_token,
+                    "`Config` cannot be derived for a union; use a struct",
+                ));
             }
         };
         Ok(Self { name: input.ident.clone(), doc: read_doc(&input.attrs), shape })

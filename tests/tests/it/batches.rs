@@ -26,7 +26,8 @@ fn publish(weir: &Weir, topic: &str, compression: &str, batched: bool) -> Vec<St
     for (b, batch) in BATCHES.iter().enumerate() {
         let size = if batched { batch.len().max(2).to_string() } else { "1".to_owned() };
         let arguments = [&weir.service_url(), topic, "--compression", compression, "--batch", &size];
-        let mut script = python::start("produce.py", &arguments).expect("the interpreter was checked at startup");
+        let mut script =
+            python::start("produce.py", &arguments).expect("the interpreter was checked at startup");
         for (i, delay) in batch.iter().enumerate() {
             let payload = format!("{b}:{i}:{}", "long enough to be worth compressing ".repeat(3));
             if *delay > 60 {
@@ -39,11 +40,7 @@ fn publish(weir: &Weir, topic: &str, compression: &str, batched: bool) -> Vec<St
         assert_eq!(said.len(), batch.len(), "{said:?}");
         let entries: std::collections::BTreeSet<String> =
             said.iter().map(|line| format!("{}:{}", line["id"][0], line["id"][1])).collect();
-        assert_eq!(
-            entries.len(),
-            if batched { 1 } else { batch.len() },
-            "unexpected batching: {said:?}"
-        );
+        assert_eq!(entries.len(), if batched { 1 } else { batch.len() }, "unexpected batching: {said:?}");
     }
     matching
 }

@@ -197,7 +197,11 @@ fn unknown_producer_and_consumer_ids_are_handled() {
     assert_eq!(connection.read().kind, kind::PONG);
     let sent = entry("p", 0, &[], b"x");
     connection.write(&frame_with(kind::SEND, Fields::new().int(1, id).int(2, 0), &sent));
-    assert_eq!(connection.until_closed(), [], "closing is the only way to report that the message was not stored");
+    assert_eq!(
+        connection.until_closed(),
+        [],
+        "closing is the only way to report that the message was not stored"
+    );
 }
 
 #[test]

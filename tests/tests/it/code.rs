@@ -34,7 +34,11 @@ fn optimized_code_activates_under_traffic_and_is_cached() {
         }
         let message = connection.read_kind(kind::MESSAGE);
         let text = String::from_utf8_lossy(&message.entry).into_owned();
-        assert_eq!(text.rsplit('#').next().unwrap(), (sent - 1).to_string(), "a message was lost or duplicated");
+        assert_eq!(
+            text.rsplit('#').next().unwrap(),
+            (sent - 1).to_string(),
+            "a message was lost or duplicated"
+        );
     };
     wait::until("Cranelift's code", || {
         send(&mut connection);

@@ -201,7 +201,8 @@ fn register_with_config_is_atomic() {
     assert_eq!(text(&refused.stderr).matches("/minutes").count(), 1, "{refused:?}");
     assert_eq!(minutes(&weir), json!(50));
     let shown = text(&run(&weir, &["extension", "show", class], 0).stdout);
-    let refusal = shown.lines().find(|line| line.starts_with("last refusal")).expect("the last rejection is shown");
+    let refusal =
+        shown.lines().find(|line| line.starts_with("last refusal")).expect("the last rejection is shown");
     assert!(refusal.contains("T") && refusal.contains("Z: ") && refusal.contains("at /minutes"), "{refusal}");
     for row in [&["configuration", r#"{"minutes":50}"#, "(set by rest)"][..], &["reads", "property delay"]] {
         assert!(has_row(&shown, row), "no {row:?} in {shown}");

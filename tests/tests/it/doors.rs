@@ -30,9 +30,16 @@ fn start(component: &[u8]) -> Weir {
 fn check_sentences(sentences: &BTreeMap<&str, String>) {
     for (fault, sentence) in sentences {
         assert!(sentence.len() > 10, "{fault}: the message {sentence:?} is too short");
-        assert!(sentence.len() < 1000, "{fault}: the message is too long ({} bytes): {sentence}", sentence.len());
+        assert!(
+            sentence.len() < 1000,
+            "{fault}: the message is too long ({} bytes): {sentence}",
+            sentence.len()
+        );
         for (other, said) in sentences {
-            assert!(fault == other || sentence != said, "{fault} and {other} have the same message {sentence:?}");
+            assert!(
+                fault == other || sentence != said,
+                "{fault} and {other} have the same message {sentence:?}"
+            );
         }
     }
 }

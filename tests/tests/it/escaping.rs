@@ -58,7 +58,10 @@ fn metrics_pass_promtool_and_preserve_names() {
     );
     let scraped = python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)]).unwrap().rest();
     for name in scraped.iter().filter_map(|line| line["sample"].as_str()) {
-        assert!(name != "forged" && classic.contains(&format!("\n{name}")), "{name} should be in both formats");
+        assert!(
+            name != "forged" && classic.contains(&format!("\n{name}")),
+            "{name} should be in both formats"
+        );
     }
     let accepted =
         scraped.iter().find(|line| line["sample"] == "pulsar_subscription_filter_accepted_msg_count");
@@ -95,7 +98,9 @@ fn commands_and_logs_escape_names() {
         // The missing class pauses the subscription, which is logged.
         produce(&weir);
         let log = wait::until("the name to be logged", || {
-            Some(weir.log()).filter(|log| log.iter().any(|line| line.contains("forged"))).ok_or("not logged yet")
+            Some(weir.log())
+                .filter(|log| log.iter().any(|line| line.contains("forged")))
+                .ok_or("not logged yet")
         });
         check_inert(&log.join("\n"));
         assert!(format == "text" || log.iter().all(|line| serde_json::from_str::<Value>(line).is_ok()));

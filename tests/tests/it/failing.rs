@@ -137,7 +137,10 @@ fn withheld_message_counts_once_and_reports_reason() {
     assert_eq!(tried_again["filterBrokeWithheldMsgCount"], 1, "{tried_again}");
     assert_eq!(tried_again["withheldMsgNow"], 1, "{tried_again}");
     let why = tried_again["filterLastFailure"].as_str().unwrap();
-    assert!(why.contains(CLASS) && why.contains("told to"), "the reason should quote the filter's error: {why}");
+    assert!(
+        why.contains(CLASS) && why.contains("told to"),
+        "the reason should quote the filter's error: {why}"
+    );
     let table = weir.command(&["topic", "stats", TOPIC]);
     let table = String::from_utf8_lossy(&table.stdout).into_owned();
     assert!(table.contains("WITHHELD"), "{table}");

@@ -162,9 +162,11 @@ fn check_slow_copy(form: Form) {
         if n == 3 || n == 4 {
             // Pause twice during the copy, each time until weir has scanned the partial file.
             let cut = format!("it is cut: it ends at byte {}", (n + 1) * piece.len());
-            wait::until("the partial file to be rejected", || match weir.get("/weir/v1/refused").as_array() {
-                Some(refused) if refused.iter().any(|file| file.to_string().contains(&cut)) => Ok(()),
-                other => Err(format!("{other:?}")),
+            wait::until("the partial file to be rejected", || {
+                match weir.get("/weir/v1/refused").as_array() {
+                    Some(refused) if refused.iter().any(|file| file.to_string().contains(&cut)) => Ok(()),
+                    other => Err(format!("{other:?}")),
+                }
             });
         }
         assert_eq!(probe.accepted(), 1, "{n}: the old version should stay active");
@@ -288,7 +290,10 @@ fn extension_awaiting_config_is_not_logged_as_error() {
     assert!(!log.contains("ERROR"), "no operator action is needed: {log}");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-    assert!(listed.contains("weir extension configure demo.Needy"), "the listing should give the remedy: {listed}");
+    assert!(
+        listed.contains("weir extension configure demo.Needy"),
+        "the listing should give the remedy: {listed}"
+    );
 }
 
 #[test]

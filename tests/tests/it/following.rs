@@ -161,7 +161,9 @@ fn java_client_matches_whole_base_name() {
         let expected: Vec<&str> = partitions.into_iter().chain(more).collect();
         let mut received: Vec<String> = expected
             .iter()
-            .map(|_| next(&mut client, &consumer, PATIENCE).expect("a message arrives from each matching topic"))
+            .map(|_| {
+                next(&mut client, &consumer, PATIENCE).expect("a message arrives from each matching topic")
+            })
             .collect();
         received.sort();
         assert_eq!(received, expected, "{pattern}");

@@ -90,7 +90,10 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
     let reason = paused["reason"].as_str().unwrap();
     assert!(reason.starts_with(CLASS) && reason.contains("does not come back from a call"), "{reason}");
     assert!(reason.contains("weir extension rollback"), "the reason should give the remedy: {reason}");
-    assert!(paused["since"].as_u64() > Some(1_700_000_000_000), "expected milliseconds since the Unix epoch: {paused}");
+    assert!(
+        paused["since"].as_u64() > Some(1_700_000_000_000),
+        "expected milliseconds since the Unix epoch: {paused}"
+    );
     let shown = weir.command(&["topic", "stats", "held"]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert!(shown.contains("since 20") && shown.contains(reason), "{shown}");

@@ -78,7 +78,11 @@ fn exactly_the_late_ones(form: Form) -> Option<()> {
     let rest = subscribe(&weir, "late", &[])?;
     weir.wait_for_backlog(SHORT, "late", 0);
     let rest = rest.rest();
-    assert_eq!(rest.iter().map(row).collect::<Vec<_>>(), late[half..], "delivery should resume at the cursor");
+    assert_eq!(
+        rest.iter().map(row).collect::<Vec<_>>(),
+        late[half..],
+        "delivery should resume at the cursor"
+    );
 
     // A subscription without a binding receives all rows.
     let all = subscribe(&weir, "all", &["--count", &ROWS.to_string()])?.rest();

@@ -27,7 +27,8 @@ fn judged(weir: &Weir, topic: &str, numbers: u32) -> Vec<u32> {
     let topic = format!("persistent://public/default/{topic}");
     weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
     let url = weir.service_url();
-    let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
+    let consumer =
+        python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     publish(weir, &topic, 1..=numbers);
     let received = consumer.rest();
@@ -79,7 +80,10 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     });
     assert!(refused.contains("was taken back"), "{refused}");
     let log = weir.log().join("\n");
-    assert!(!log.contains("WARN") && !log.contains("ERROR"), "repeated uploads should not log warnings: {log}");
+    assert!(
+        !log.contains("WARN") && !log.contains("ERROR"),
+        "repeated uploads should not log warnings: {log}"
+    );
     let shown = command(&weir, &["extension", "show", CLASS], 0);
     assert!(
         shown.contains("taken back 1 reason") && shown.contains("by hand (POST from 127.0.0.1"),
@@ -114,7 +118,8 @@ impl Traffic {
         let topic = format!("persistent://public/default/{topic}");
         weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
         let url = weir.service_url();
-        let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
+        let consumer =
+            python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", "1"]);
         Self { producer: producer.expect("the interpreter was checked earlier"), consumer, sent: 0 }
@@ -162,7 +167,11 @@ fn failing_version_rolls_back_automatically_without_loss() {
     let mut traffic = Traffic::start(&weir, "trial");
     traffic.send(50);
     let _ = weir.register(CLASS, &trapping).ok();
-    assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(&trapping)), "the faulty version should pass validation");
+    assert_eq!(
+        weir.in_force(CLASS),
+        Some(artifacts::crc32(&trapping)),
+        "the faulty version should pass validation"
+    );
     wait::until("the faulty version to be rolled back", || {
         traffic.send(10);
         match weir.extension(CLASS).unwrap() {
@@ -172,7 +181,11 @@ fn failing_version_rolls_back_automatically_without_loss() {
     });
     traffic.send(50);
     let sent = traffic.sent;
-    assert_eq!(unjudged(&weir, "trial"), 0, "the last good version should evaluate the messages on which the faulty one failed");
+    assert_eq!(
+        unjudged(&weir, "trial"),
+        0,
+        "the last good version should evaluate the messages on which the faulty one failed"
+    );
     weir.wait_for_backlog("public/default/trial", "s", 0);
     assert_eq!(
         traffic.arrived(),
@@ -181,7 +194,10 @@ fn failing_version_rolls_back_automatically_without_loss() {
     );
 
     let shown = command(&weir, &["extension", "show", CLASS], 0);
-    let reason = shown.lines().find(|line| line.contains("taken back 1 reason")).expect("the rollback reason is shown");
+    let reason = shown
+        .lines()
+        .find(|line| line.contains("taken back 1 reason"))
+        .expect("the rollback reason is shown");
     assert!(reason.contains("it broke on ") && reason.contains("the last time: trap"), "{reason}");
     wait::until("the rollback to be logged", || {
         let log = weir.log();

@@ -236,11 +236,12 @@ fn retention_deletes_ledgers_and_preserves_offsets() {
     let mut connection = connect(&weir);
     (0..25).for_each(|n| send(&mut connection, &n.to_string()));
     let queue = json!({ "topic": "T", "queueId": "0" });
-    let first =
-        until("the closed ledgers to be deleted", || match connection.ask(31, &queue, b"").number("offset") {
+    let first = until("the closed ledgers to be deleted", || {
+        match connection.ask(31, &queue, b"").number("offset") {
             20 => Ok(20),
             other => Err(other),
-        });
+        }
+    });
     let check = |connection: &mut Remoting| {
         let moved = connection.ask(PULL, &pull("T", 3, "4"), b"");
         assert_eq!((moved.code, moved.number("nextBeginOffset")), (21, first), "{moved:?}");
@@ -258,9 +259,11 @@ fn retention_deletes_ledgers_and_preserves_offsets() {
     // A restart opens a new ledger. Earlier ledgers can then be deleted, and the offsets continue.
     send(&mut connection, "25");
     assert_eq!(connection.ask(30, &queue, b"").number("offset"), 26);
-    until("all but the last ledger to be deleted", || match connection.ask(31, &queue, b"").number("offset") {
-        25 => Ok(()),
-        other => Err(other),
+    until("all but the last ledger to be deleted", || {
+        match connection.ask(31, &queue, b"").number("offset") {
+            25 => Ok(()),
+            other => Err(other),
+        }
     });
     assert_eq!(bodies(&connection.ask(PULL, &pull("T", 25, "4"), b"")), ["25"]);
 }

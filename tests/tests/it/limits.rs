@@ -240,7 +240,11 @@ fn suspended_time_does_not_count_against_component() {
 
     assert_eq!(bodies(&member.answer(pulled)).len(), 31);
     let counts = weir.extension("demo.Misbehaving").unwrap()["counts"].clone();
-    assert_eq!(counts["broken-calls"], json!({ "deadline": 2 }), "expected one failure for the batch and one for the single message");
+    assert_eq!(
+        counts["broken-calls"],
+        json!({ "deadline": 2 }),
+        "expected one failure for the batch and one for the single message"
+    );
     assert!(!has_logged("does not come back"));
 }
 
@@ -268,7 +272,9 @@ fn crashing_library_is_not_loaded_again() {
     {
         let before = refusals();
         weir.home().drop_file(name, bytes);
-        wait::until("the file to be rejected", || (refusals() > before).then_some(()).ok_or("not rejected yet"));
+        wait::until("the file to be rejected", || {
+            (refusals() > before).then_some(()).ok_or("not rejected yet")
+        });
         assert_eq!(fs::read_to_string(&runs).unwrap(), expected, "{name}");
     }
 }
@@ -277,7 +283,7 @@ fn crashing_library_is_not_loaded_again() {
 fn limits_page_matches_default_config() {
     let defaults: toml::Value = toml::from_str(include_str!("../../../conf/host.toml")).unwrap();
     let mut checked = 0;
-    for row in include_str!("../../../docs/limits.md").lines() {
+    for row in include_str!("../../../docs/reference/limits.md").lines() {
         let ["", _, value, key, _, ""] = row.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             continue;
         };

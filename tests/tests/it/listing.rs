@@ -136,7 +136,8 @@ fn cli_listing_applies_properties() {
 
 #[test]
 fn missing_lister_fails_startup_and_is_named() {
-    let refused = Home::new().set("listing.class=demo.NoSuchLister").try_start().err().expect("startup should fail");
+    let refused =
+        Home::new().set("listing.class=demo.NoSuchLister").try_start().err().expect("startup should fail");
     assert!(!refused.status.success());
     assert!(refused.log.contains("demo.NoSuchLister"), "{}", refused.log);
 }

@@ -108,7 +108,11 @@ fn check(form: Form) -> Option<()> {
     let shown = weir.command(&["extension", "logs", CLASS, "-n", "1"]);
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("INFO") && shown.trim_end().ends_with(NASTY_LOGGED), "{shown:?}");
-    assert_eq!(shown.chars().filter(|c| c.is_control()).count(), 1, "the only control character should be the line feed: {shown:?}");
+    assert_eq!(
+        shown.chars().filter(|c| c.is_control()).count(),
+        1,
+        "the only control character should be the line feed: {shown:?}"
+    );
     let logged = wait::until("the line to appear in weir's log", || {
         weir.log().into_iter().find(|line| line.contains(NASTY_LOGGED)).ok_or("not logged yet")
     });
@@ -163,7 +167,11 @@ fn followers_are_limited_and_do_not_block_shutdown() {
     let one_more = weir.call("GET", &format!("{path}?follow=true"), b"");
     assert_eq!(one_more.status, 503, "{one_more}");
     assert!(one_more.reason().contains("16 others"), "{one_more}");
-    assert_eq!(weir.call("GET", &path, b"").status, 200, "reading recent lines should not need a follower slot");
+    assert_eq!(
+        weir.call("GET", &path, b"").status,
+        200,
+        "reading recent lines should not need a follower slot"
+    );
 
     // One follower disconnects, and the CLI takes its slot.
     drop(followers.pop());

@@ -198,7 +198,12 @@ impl<'w> Cell<'w> {
         let reason = stats["paused"]["reason"].as_str().unwrap_or_default();
         assert!(named.iter().all(|part| reason.contains(part)), "{}: {reason}", self.what);
         let (backlog, discarded) = (&stats["msgBacklog"], &stats["filterBrokeDiscardedMsgCount"]);
-        assert_eq!((backlog, discarded), (&json!(acts.len()), &json!(0)), "{}: the backlog should remain", self.what);
+        assert_eq!(
+            (backlog, discarded),
+            (&json!(acts.len()), &json!(0)),
+            "{}: the backlog should remain",
+            self.what
+        );
         assert_eq!(stats["quarantinedMsgNow"], 0, "{}: no attempt should be counted: {stats}", self.what);
     }
 }
@@ -260,12 +265,19 @@ fn check(form: Form) -> Option<()> {
     });
     let counts = weir.extension(CLASS)?["counts"].clone();
     let (broke, rejected) = (counts["broke"].as_u64(), counts["rejected"].as_u64());
-    assert!(broke >= Some(6) && rejected >= Some(9), "filtered-out and failed messages should be counted separately: {counts}");
+    assert!(
+        broke >= Some(6) && rejected >= Some(9),
+        "filtered-out and failed messages should be counted separately: {counts}"
+    );
     let is_late = TABLE.into_iter().any(|(_, component, library)| {
         let (_, becomes) = if form == Form::Component { component } else { library };
         becomes.contains(&DeliveredLate)
     });
-    assert_eq!(counts["late-calls"].as_u64() >= Some(3), is_late, "missed deadlines should be counted: {counts}");
+    assert_eq!(
+        counts["late-calls"].as_u64() >= Some(3),
+        is_late,
+        "missed deadlines should be counted: {counts}"
+    );
     let said = weir.log().iter().any(|line| line.contains("a native filter took longer than its deadline"));
     assert_eq!(said, is_late);
     let kinds: Vec<&str> = counts["broken-calls"].as_object()?.keys().map(String::as_str).collect();

@@ -46,7 +46,10 @@ fn check_conventions(scraped: &[Value]) {
             continue;
         }
         for wrong in ["microseconds", "milliseconds", "_ms", "kib", "_total"] {
-            assert!(!name.contains(wrong), "{family} is not in a base unit, or its name contains a sample suffix");
+            assert!(
+                !name.contains(wrong),
+                "{family} is not in a base unit, or its name contains a sample suffix"
+            );
         }
         assert!(unit.is_empty() || name.ends_with(&format!("_{unit}")), "{family}");
     }

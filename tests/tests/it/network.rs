@@ -40,7 +40,11 @@ fn changes_on_public_address_require_token() {
             assert!(answer.reason().contains("token"), "{answer}");
         }
     }
-    assert_eq!(weir.get("/weir/v1/bindings"), json!([]), "reads should need no token, and nothing should have changed");
+    assert_eq!(
+        weir.get("/weir/v1/bindings"),
+        json!([]),
+        "reads should need no token, and nothing should have changed"
+    );
     assert_eq!(weir.in_force(CLASS), None);
 
     let right = format!("Bearer {token}");

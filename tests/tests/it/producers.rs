@@ -25,11 +25,11 @@ fn waiting_producer_gets_exclusive_access_and_is_fenced() {
     let produce = |name: &str, access: &str| format!("produce\tas={name}\ttopic={TOPIC}\taccess={access}");
     ask(&mut client, &produce("first", "Exclusive"));
     ask(&mut client, &produce("second", "WaitForExclusive"));
-    wait::until("the second producer to wait", || {
-        match weir.stats("public/default/t")["waitingPublishers"].clone() {
-            waiting if waiting == 1 => Ok(()),
-            waiting => Err(waiting),
-        }
+    wait::until("the second producer to wait", || match weir.stats("public/default/t")["waitingPublishers"]
+        .clone()
+    {
+        waiting if waiting == 1 => Ok(()),
+        waiting => Err(waiting),
     });
     assert_eq!(ask(&mut client, "turn\tas=second\twithin=0"), None);
     ask(&mut client, "close\tas=first");

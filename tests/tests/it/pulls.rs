@@ -99,7 +99,10 @@ fn check_woken_by_what_is_wanted(setting: &Setting, next: i64) {
         _ => Ok(()),
     });
     send(&setting.broker, &["1", "2", "3"]);
-    assert!(consumer.is_silent(waiting, Duration::from_millis(300)), "filtered-out messages should not wake the pull");
+    assert!(
+        consumer.is_silent(waiting, Duration::from_millis(300)),
+        "filtered-out messages should not wake the pull"
+    );
     send(&setting.broker, &["100"]);
     let mut woken = consumer.answer(waiting);
     if woken.code == 20 {

@@ -108,7 +108,11 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
     let stats = until_set_aside(&weir, "s", 3);
     assert_eq!(stats["filterBrokeWithheldMsgCount"], 3, "{stats}");
     assert!(stats["filterWithheldAttemptCount"].as_u64() >= Some(12), "expected four attempts each: {stats}");
-    assert_eq!(payloads(&consumer.rest()), numbers(&|n| !POISON.contains(n)), "the other messages should arrive in order");
+    assert_eq!(
+        payloads(&consumer.rest()),
+        numbers(&|n| !POISON.contains(n)),
+        "the other messages should arrive in order"
+    );
     assert_eq!(weir.metric("weir_quarantined_messages"), 3);
     let log = weir.log().join("\n");
     let named = log.lines().filter(|line| line.contains("a message is set aside in quarantine")).count();
@@ -123,7 +127,11 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
     assert_eq!(ids(&listed), POISON.map(|n| sent[n].clone()));
     let one = &listed[0];
     assert_eq!((&one["times"], &one["kind"], &one["class"]), (&json!(4), &json!("error"), &json!(CLASS)));
-    assert_eq!(one["sha256"], weir.extension(CLASS).unwrap()["sha256"], "the entry should name the filter version");
+    assert_eq!(
+        one["sha256"],
+        weir.extension(CLASS).unwrap()["sha256"],
+        "the entry should name the filter version"
+    );
     let table = run(&weir, &["quarantine", "list", "poison"], 0);
     assert!(table.contains(&sent[500]) && table.contains("told to return an error"), "{table}");
     assert_eq!(json_of(&weir, &["quarantine", "list", TOPIC, "-s", "other"]), json!([]));
@@ -294,7 +302,11 @@ fn kill_at_any_time_neither_loses_nor_duplicates() {
     let consumer = subscribe(&weir, TOPIC, "s", &["--batch-index-ack"]);
     until_set_aside(&weir, "s", poison.len() as u64);
     let listed = ids(&json_of(&weir, &["quarantine", "list", "poison", "-s", "s"]));
-    assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), poison, "every poison message should be quarantined");
+    assert_eq!(
+        listed.iter().cloned().collect::<BTreeSet<_>>(),
+        poison,
+        "every poison message should be quarantined"
+    );
     assert_eq!(listed.len(), poison.len(), "no message should be listed twice");
     acknowledged.extend(payloads(&consumer.rest()));
     let good: BTreeSet<String> = acknowledged.into_iter().collect();

@@ -87,7 +87,11 @@ fn concurrent_changes_to_one_class_leave_one_winner() {
         artifacts::crc32(&odd)
     });
     let expected = if winner == artifacts::crc32(&even) { "0" } else { "1" };
-    assert_eq!(which_passes(&weir, "race"), expected, "the listed version {winner} should be the one that runs");
+    assert_eq!(
+        which_passes(&weir, "race"),
+        expected,
+        "the listed version {winner} should be the one that runs"
+    );
 
     // The other version can be activated immediately.
     let other = if expected == "0" { &odd } else { &even };

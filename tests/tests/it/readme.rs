@@ -69,7 +69,10 @@ fn readme_tutorial_works_as_written() {
         fs::write(file, elsewhere(&block.text)).unwrap();
     }
     let (script, expected) = script(&blocks);
-    assert!(expected.iter().filter(|text| !text.is_empty()).count() >= 3, "the README should show command output");
+    assert!(
+        expected.iter().filter(|text| !text.is_empty()).count() >= 3,
+        "the README should show command output"
+    );
 
     let path = [target().join("debug").as_path(), python.parent().unwrap(), Path::new("")]
         .map(|folder| folder.display().to_string())

@@ -29,5 +29,8 @@ fn responses_match_pulsar() {
         }
     }
     written::check(&path, &reference::write(&exchanges), "reference", "");
-    assert!(unexplained.is_empty(), "responses differ from Pulsar's without a documented reason:\n{unexplained:#?}");
+    assert!(
+        unexplained.is_empty(),
+        "responses differ from Pulsar's without a documented reason:\n{unexplained:#?}"
+    );
 }

@@ -203,7 +203,10 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
     let mut fields = sending("T", "a", "0");
     fields["m"] = json!("true");
     assert_eq!(connection.ask(SEND_BATCH, &fields, &others).code, 0);
-    assert!(connection.is_silent(waiting, Duration::from_millis(300)), "non-matching messages should not wake the pull");
+    assert!(
+        connection.is_silent(waiting, Duration::from_millis(300)),
+        "non-matching messages should not wake the pull"
+    );
     let begun = Instant::now();
     send(&mut connection, "T", "a", "100");
     let mut woken = connection.answer(waiting);
@@ -255,7 +258,11 @@ fn invalid_expression_is_rejected_and_keeps_previous_one() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     (0..5).for_each(|n| drop(send(&mut connection, "T", "a", &n.to_string())));
-    assert_eq!(connection.ask(PULL, &pull_of_group(0), b"").code, 24, "no subscription has been registered yet");
+    assert_eq!(
+        connection.ask(PULL, &pull_of_group(0), b"").code,
+        24,
+        "no subscription has been registered yet"
+    );
     assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n >= 3", 10)).code, 0);
     assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(10), b"")), ["3", "4"]);
     let bad = [
@@ -280,18 +287,29 @@ fn invalid_expression_is_rejected_and_keeps_previous_one() {
         // The longest expression does not fit in a header.
         if expression.len() < 100_000 {
             let along = connection.ask(PULL, &pull(0, 0, "SQL92", expression), b"");
-            assert_eq!(along.code, 23, "an invalid expression must never return unfiltered messages: {along:?}");
+            assert_eq!(
+                along.code, 23,
+                "an invalid expression must never return unfiltered messages: {along:?}"
+            );
         }
         assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", expression, version)).code, 0);
         let refused = connection.ask(PULL, &pull_of_group(version), b"");
         assert_eq!(refused.code, 27, "{refused:?}");
         assert!(refused.remark.contains(&response.remark), "the reason should be the same: {refused:?}");
-        assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(10), b"")), ["3", "4"], "the valid expression should still apply");
+        assert_eq!(
+            bodies(&connection.ask(PULL, &pull_of_group(10), b"")),
+            ["3", "4"],
+            "the valid expression should still apply"
+        );
         assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     }
     assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n = 1", 90)).code, 0);
     assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(90), b"")), ["1"]);
-    assert_eq!(connection.ask(PULL, &pull_of_group(91), b"").code, 25, "this subscription version is not known yet");
+    assert_eq!(
+        connection.ask(PULL, &pull_of_group(91), b"").code,
+        25,
+        "this subscription version is not known yet"
+    );
     // A group that never had a valid expression also gets the reason.
     let fresh = String::from_utf8(heartbeat("SQL92", "n >", 1)).unwrap().replace("\"G\"", "\"H\"");
     assert_eq!(connection.ask(HEARTBEAT, &json!({}), fresh.as_bytes()).code, 0);

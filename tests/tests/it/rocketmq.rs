@@ -344,7 +344,8 @@ fn unconfirmed_subscription_version_is_rejected() {
     assert_eq!(connection.ask(11, &pull("1"), &[]).code, 0);
     let refused = connection.ask(11, &pull("2"), &[]);
     assert_eq!((refused.code, refused.remark.as_str()), (25, "the consumer's subscription not latest"));
-    let asked = connection.told.iter().find(|request| request.code == 307).expect("the broker queried the client");
+    let asked =
+        connection.told.iter().find(|request| request.code == 307).expect("the broker queried the client");
     assert_eq!((asked.fields["consumerGroup"].as_str(), asked.fields["clientId"].as_str()), ("G", "c"));
 }
 

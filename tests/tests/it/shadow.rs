@@ -78,7 +78,8 @@ impl Traffic {
         let topic = format!("persistent://public/default/{topic}");
         weir.bind(&topic, "s", class, &Value::Null, "withhold");
         let url = weir.service_url();
-        let consumer = python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
+        let consumer =
+            python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", batch]);
         Self { producer: producer.expect("the interpreter was checked earlier"), consumer, sent: 0 }
@@ -315,7 +316,11 @@ fn candidate_stays_candidate_after_restart() {
     let weir = weir.kill().start();
     let extension = weir.extension(SWAP).unwrap();
     assert_eq!((&extension["candidate"], weir.in_force(SWAP)), (&Value::Null, Some(artifacts::crc32(&odd))));
-    assert_eq!(put_candidate(&weir, SWAP, &odd).status, 409, "the active artifact should be rejected as a candidate");
+    assert_eq!(
+        put_candidate(&weir, SWAP, &odd).status,
+        409,
+        "the active artifact should be rejected as a candidate"
+    );
     assert_eq!(put_candidate(&weir, SWAP, &even).status, 201);
 }
 

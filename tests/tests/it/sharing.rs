@@ -113,7 +113,11 @@ fn check_keys(arguments: &[&str]) {
             owners.entry((n < 500, n % 10)).or_default().insert(consumer);
         }
     }
-    assert_eq!(of_key.keys().copied().collect::<Vec<_>>(), [1, 3, 5, 7, 9], "only the keys of late messages should arrive");
+    assert_eq!(
+        of_key.keys().copied().collect::<Vec<_>>(),
+        [1, 3, 5, 7, 9],
+        "only the keys of late messages should arrive"
+    );
     for (key, mut numbers) in of_key {
         // If a key moved to the third consumer, its first half went to another one.
         numbers.sort_by_key(|n| *n >= 500);

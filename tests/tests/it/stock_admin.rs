@@ -45,15 +45,16 @@ fn subscribed(admin: &mut Session, all: &BTreeSet<String>) -> BTreeSet<String> {
 fn properties_select_listed_and_subscribed_topics() {
     let weir = Home::new().start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
-    let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let properties = json!({ "env": "prod", "region": "us-west" });
 
     for topic in ["test-topic", "test-topic2", "test-topic4"] {
         on(&mut admin, "createPartitionedTopic", topic, "\t3");
     }
     let topic3 = name("test-topic3-non-partitioned");
-    client.ask(&format!("produce\tas=producer\ttopic={topic3}")).expect("the producer auto-creates its topic");
+    client
+        .ask(&format!("produce\tas=producer\ttopic={topic3}"))
+        .expect("the producer auto-creates its topic");
     for topic in ["test-topic", "test-topic2", "test-topic3-non-partitioned"] {
         on(&mut admin, "updateProperties", topic, &format!("\t{properties}"));
     }
@@ -125,8 +126,7 @@ fn admin_client_sets_counts_and_analyzes_entry_filters() {
     assert_eq!(result(&mut admin, &of_topic(false)), named(CLASS));
 
     // Both topics get the same messages, but only one is filtered.
-    let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     for topic in [&t, &u] {
         client.ask(&format!("produce\tas=p-{topic}\ttopic={topic}\tbatch=1")).expect("a producer");
         for act in ["accept", "reject", "reject", "reschedule"] {
@@ -144,16 +144,22 @@ fn admin_client_sets_counts_and_analyzes_entry_filters() {
         names.map(of)
     };
     assert_eq!((analysis(&t), analysis(&u)), ([1, 2, 1], [4, 0, 0]));
-    assert_eq!(weir.backlog("public/default/t", "s"), 4, "the analysis should not deliver or acknowledge anything");
+    assert_eq!(
+        weir.backlog("public/default/t", "s"),
+        4,
+        "the analysis should not deliver or acknowledge anything"
+    );
 
     client.ask(&format!("consume\tas=c\ttopic={t}\tsubscription=s")).expect("a consumer");
-    let received = client.ask("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message");
+    let received =
+        client.ask("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message");
     assert_eq!(received["payload"], "accept");
     let counts = wait::until("all messages to be evaluated", || {
         let stats = result(&mut admin, &format!("topics.getStats\t{t}"));
         let one = &stats["subscriptions"]["s"];
-        let counts = ["Processed", "Accepted", "Rejected", "Rescheduled"]
-            .map(|what| one[format!("filter{what}MsgCount")].as_u64().expect("the client exposes the counter"));
+        let counts = ["Processed", "Accepted", "Rejected", "Rescheduled"].map(|what| {
+            one[format!("filter{what}MsgCount")].as_u64().expect("the client exposes the counter")
+        });
         if counts[0] == 4 { Ok(counts) } else { Err(one.to_string()) }
     });
     assert_eq!(counts, [4, 1, 2, 1]);
@@ -174,8 +180,7 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     let keep = ["storage.retention-size=unlimited", "storage.retention-time=unlimited"];
     let weir = keep.into_iter().fold(Home::new(), Home::set).start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
-    let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let t = name("t");
     result(&mut admin, &format!("topics.createNonPartitionedTopic\t{t}"));
     result(&mut admin, &format!("topics.createSubscription\t{t}\ts\tearliest"));
@@ -245,8 +250,13 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     }
     let mut received = Vec::new();
     while received.iter().filter(|payload| *payload == "after").count() < 2 {
-        let message = client.ask("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message arrives in time");
-        client.ask(&format!("acknowledge\tas=c\tpayload={}", message["payload"])).expect("the acknowledgement succeeds");
+        let message = client
+            .ask("receive\tas=c\twithin=60000")
+            .expect("the receive succeeds")
+            .expect("a message arrives in time");
+        client
+            .ask(&format!("acknowledge\tas=c\tpayload={}", message["payload"]))
+            .expect("the acknowledgement succeeds");
         received.push(message["payload"].clone());
     }
     assert!(received.contains(&"two".to_owned()), "{received:?}");
@@ -273,8 +283,7 @@ fn retention_policies_trim_and_truncate_work() {
         .set("storage.retention-check=100ms")
         .start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
-    let mut client =
-        Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let t = name("t");
     let kept = |minutes: i32, megabytes: i64| json!({ "retentionTimeInMinutes": minutes, "retentionSizeInMB": megabytes });
     let (get, remove) =
@@ -350,7 +359,11 @@ fn retention_policies_trim_and_truncate_work() {
         let refused = new("sealed", &json!({ name: value }));
         assert_eq!((refused.status, refused.reason().contains(name)), (405, true), "{refused}");
     }
-    assert_eq!(weir.call("GET", "/admin/v2/namespaces/public/sealed", b"").status, 404, "the namespace should not have been created");
+    assert_eq!(
+        weir.call("GET", "/admin/v2/namespaces/public/sealed", b"").status,
+        404,
+        "the namespace should not have been created"
+    );
 
     // A policy with only one limit set to 0 is invalid, since it would retain nothing.
     let refused = admin.ask(&format!("namespaces.setRetention\tpublic/default\t{}", kept(0, 5)));

@@ -57,8 +57,14 @@ fn record_returns_the_decision_for_each_message() {
             assert_eq!(said, ["accepted", last]);
         }
     }
-    let sealed =
-        Page::unreadable(&chain, at(8, 1), &Indexes::All, 300, OutcomeKind::Withheld, "the entry is encrypted".into());
+    let sealed = Page::unreadable(
+        &chain,
+        at(8, 1),
+        &Indexes::All,
+        300,
+        OutcomeKind::Withheld,
+        "the entry is encrypted".into(),
+    );
     for index in [0, 299] {
         let found = sealed.find(MessagePlace { position: at(8, 1), index }).unwrap();
         assert_eq!((found.outcome, found.by), (OutcomeKind::Withheld, None));

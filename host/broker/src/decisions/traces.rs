@@ -91,7 +91,9 @@ impl Traces {
         let mut all = self.all.write();
         all.retain(|follower| !follower.decisions.is_closed());
         if all.len() >= MAX_TRACES {
-            return Err(BrokerError::TooMany(format!("cannot open another trace: the limit of {MAX_TRACES} concurrent traces is reached")));
+            return Err(BrokerError::TooMany(format!(
+                "cannot open another trace: the limit of {MAX_TRACES} concurrent traces is reached"
+            )));
         }
         let (sender, decisions) = mpsc::channel(MAX_WAITING);
         let lost = Arc::new(AtomicU64::new(0));

@@ -64,7 +64,9 @@ impl Core {
             Some(Arc::new(Run { view: SharedView::new(entries.len()), is_batch, stored_bytes }))
         };
         let Ok(run) = self.engine.left_open.runs.get_or_insert_with(&key, || Ok::<_, Infallible>(new()));
-        run.filter(|run| run.view.look_for(fields, || open.as_ref().expect("the entries were decoded before")))
+        run.filter(|run| {
+            run.view.look_for(fields, || open.as_ref().expect("the entries were decoded before"))
+        })
     }
 }
 

@@ -61,7 +61,11 @@ pub(super) async fn remove(queues: Arc<Queues>, doomed: Doomed) {
     };
     match tokio::task::spawn_blocking(work).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "failed to remove the data of a deleted topic; will retry at the next start"),
-        Err(_panicked) => tracing::error!("data removal of a deleted topic panicked; will retry at the next start"),
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "failed to remove the data of a deleted topic; will retry at the next start")
+        }
+        Err(_panicked) => {
+            tracing::error!("data removal of a deleted topic panicked; will retry at the next start")
+        }
     }
 }

@@ -88,7 +88,9 @@ impl Offsets {
             Some((_, known)) if *known == offset => return Ok(()),
             Some((group, _)) => Arc::clone(group),
             None if state.count >= MAX_OFFSETS => {
-                return Err(BrokerError::TooMany(format!("cannot store another group offset: the limit of {MAX_OFFSETS} is reached")));
+                return Err(BrokerError::TooMany(format!(
+                    "cannot store another group offset: the limit of {MAX_OFFSETS} is reached"
+                )));
             }
             None => {
                 state.count += 1;

@@ -47,7 +47,11 @@ async fn offsets_are_stable_across_ledgers_and_restarts() {
         for (n, appended) in all.into_iter().enumerate() {
             assert_eq!(appended.await.unwrap(), from + n as u64);
         }
-        assert_eq!(queue.append(entries(from + 10..from + 20)).await.unwrap(), from + 10, "append returns the batch's first offset");
+        assert_eq!(
+            queue.append(entries(from + 10..from + 20)).await.unwrap(),
+            from + 10,
+            "append returns the batch's first offset"
+        );
         assert_eq!(queue.end(), from + 20);
         for at in 0..from + 20 {
             assert_eq!(read(queue, at, 3), (at..(at + 3).min(from + 20)).collect::<Vec<_>>());
@@ -200,8 +204,12 @@ async fn create_adds_queues_and_validates_arguments() {
         .collect();
     assert_eq!(locators.len(), 12);
     for (name, n, reason) in [
-        ("a b", 1, "a topic name may contain only letters, digits and the characters % | _ -, but \"a b\" \
-             contains ' '"),
+        (
+            "a b",
+            1,
+            "a topic name may contain only letters, digits and the characters % | _ -, but \"a b\" \
+             contains ' '",
+        ),
         ("", 1, "a topic name must be 1 to 127 bytes long, but is 0"),
         ("T", 0, "the queue count must be between 1 and 1024, but is 0"),
         ("T", 1025, "the queue count must be between 1 and 1024, but is 1025"),

@@ -148,7 +148,9 @@ impl Subscription {
                 let first = up_to.saturating_sub(STEP);
                 looked_at += up_to - first;
                 if looked_at > MAX_ENTRIES {
-                    return Err(BrokerError::TooSlow("the last deliverable message is too far from the end of the topic".to_owned()));
+                    return Err(BrokerError::TooSlow(
+                        "the last deliverable message is too far from the end of the topic".to_owned(),
+                    ));
                 }
                 let found =
                     self.last_let_through_of(worker, chain.as_ref(), keys.as_ref(), at(first)..at(up_to))?;

@@ -135,7 +135,11 @@ impl Subscription {
         let since = *awaited.entry(first.position).or_insert_with(Instant::now);
         let published = self.topic.engine.decoder.publish_time(&first.bytes).unwrap_or(0);
         let is_given_up = since.elapsed() >= PATIENCE || published + LONG_AGO < millis(SystemTime::now());
-        Ok(if is_given_up { Rest::Missing("the producer did not send all chunks of the message") } else { rest })
+        Ok(if is_given_up {
+            Rest::Missing("the producer did not send all chunks of the message")
+        } else {
+            rest
+        })
     }
 
     /// Collects the following chunks that are stored now, without starting a timeout. Blocks on disk I/O.

@@ -279,7 +279,10 @@ impl Selection {
             return Ok(Self { opened, cut: None, shape: Indexes::All, whole: None });
         };
         if !keep.contains(&true) {
-            return Err(DecodeError(format!("the batch has {} messages and contains none of the indexes {wanted:?}", opened.len())));
+            return Err(DecodeError(format!(
+                "the batch has {} messages and contains none of the indexes {wanted:?}",
+                opened.len()
+            )));
         }
         let bytes = opened.keep(&keep)?;
         let shape = wanted.iter(task.entry.messages).filter(|index| (*index as usize) < keep.len()).collect();

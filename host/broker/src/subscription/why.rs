@@ -139,27 +139,28 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let when = |until: &u64, consumers: &usize| {
             let left = until.saturating_sub(millis(SystemTime::now()));
-            let then =
-                if left == 0 { "immediately".to_owned() } else { format!("in {:.1} s", left as f64 / 1000.0) };
+            let then = if left == 0 {
+                "immediately".to_owned()
+            } else {
+                format!("in {:.1} s", left as f64 / 1000.0)
+            };
             if *consumers == 0 { format!("{then}, if a consumer is connected by then") } else { then }
         };
         let nobody = "no consumer is connected";
         match self {
-            Self::Rejected => f.write_str("was rejected by a filter, and is acknowledged for this subscription"),
-            Self::Discarded => {
-                f.write_str("caused a filter failure, and was discarded for this subscription by the binding's \
-                     failure policy")
+            Self::Rejected => {
+                f.write_str("was rejected by a filter, and is acknowledged for this subscription")
             }
-            Self::Acknowledged => {
-                f.write_str("is acknowledged: it was delivered, skipped or expired")
-            },
+            Self::Discarded => f.write_str(
+                "caused a filter failure, and was discarded for this subscription by the binding's \
+                     failure policy",
+            ),
+            Self::Acknowledged => f.write_str("is acknowledged: it was delivered, skipped or expired"),
             Self::Done => f.write_str(
                 "is acknowledged: it was consumed, skipped or expired, or a filter rejected it \
                      before the oldest retained decision; a restart clears the decision log",
             ),
-            Self::BeforeBegin => {
-                f.write_str("was published before this subscription's initial position")
-            }
+            Self::BeforeBegin => f.write_str("was published before this subscription's initial position"),
             Self::BehindSeek => f.write_str("precedes the position to which this subscription was reset"),
             Self::Quarantined(row) => write!(
                 f,
@@ -190,7 +191,11 @@ impl fmt::Display for State {
                 write!(f, "was delayed by its producer and is due {}", when(until, consumers))
             }
             Self::Rescheduled { until, consumers } => {
-                write!(f, "was rescheduled by a filter and will be evaluated again {}", when(until, consumers))
+                write!(
+                    f,
+                    "was rescheduled by a filter and will be evaluated again {}",
+                    when(until, consumers)
+                )
             }
             Self::Withheld { until, times, consumers } => write!(
                 f,
@@ -203,7 +208,9 @@ impl fmt::Display for State {
                 f,
                 "has not been read: {before} messages come before it, and no consumer can accept more"
             ),
-            Self::Unread { before, .. } => write!(f, "has not been read yet: {before} messages come before it"),
+            Self::Unread { before, .. } => {
+                write!(f, "has not been read yet: {before} messages come before it")
+            }
         }
     }
 }

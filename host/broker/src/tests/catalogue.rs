@@ -82,7 +82,11 @@ async fn concurrent_auto_creations_are_batched() {
     // The waiting requests do not exhaust the blocking thread pool.
     timeout(PATIENCE, tokio::task::spawn_blocking(|| ())).await.unwrap().unwrap();
     end.send(()).unwrap();
-    assert_eq!(waiting.join_next().await.unwrap().unwrap(), MANY, "the first request to complete must see all topics");
+    assert_eq!(
+        waiting.join_next().await.unwrap().unwrap(),
+        MANY,
+        "the first request to complete must see all topics"
+    );
     waiting.join_all().await;
     changing.await.unwrap();
 }

@@ -133,7 +133,9 @@ async fn deduplication_can_be_toggled_while_publishing() {
         }
     };
     let both = async { tokio::join!(switch, send_parts) };
-    tokio::time::timeout(Duration::from_secs(120), both).await.expect("publishing and toggling should not deadlock");
+    tokio::time::timeout(Duration::from_secs(120), both)
+        .await
+        .expect("publishing and toggling should not deadlock");
     say(&rig, Some(true)).await;
     let producer = admit(&topic, "a").await;
     assert_eq!(send(&producer, &["a:1000", "a:1000"]).await, [true, false]);

@@ -44,7 +44,11 @@ async fn acked_indexes_of_a_rewritten_batch_are_mapped_back() {
     let rig = rig.restart().await;
     let topic = rig.topic("t").await;
     let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.msg_backlog, stats.backlog_entries), (1, 1), "the backlog must be correct before the entry is read again");
+    assert_eq!(
+        (stats.msg_backlog, stats.backlog_entries),
+        (1, 1),
+        "the backlog must be correct before the entry is read again"
+    );
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     assert_eq!(client.read(1).await, ["b"]);
     assert_eq!(rig.judged.times("a"), 0, "acknowledged messages must not be evaluated again");
@@ -567,7 +571,11 @@ async fn long_scan_neither_skips_nor_repeats_messages() {
     until(&topic, |stats| stats.msg_backlog == 0).await;
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while budget.held() > 0 {
-        assert!(tokio::time::Instant::now() < deadline, "{} bytes of the budget were not released", budget.held());
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "{} bytes of the budget were not released",
+            budget.held()
+        );
         tokio::task::yield_now().await;
     }
 }
@@ -606,7 +614,11 @@ async fn slow_filter_does_not_starve_other_topics() {
     publish(&quick, (0..3000).map(|n| single(&format!("slower{n}")))).await;
     second.consumer.flow(10_000);
     assert_eq!(second.read(50).await[49], "slower49");
-    assert_eq!(rig.judged.times("slow2999"), 0, "the subscription waited for the other topic's entire backlog");
+    assert_eq!(
+        rig.judged.times("slow2999"),
+        0,
+        "the subscription waited for the other topic's entire backlog"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -626,7 +638,11 @@ async fn long_scan_does_not_starve_a_sibling_subscription() {
     while !topic.core().scanned().has_others_beside() {
         publish(&topic, [single("a")]).await;
         assert_eq!(sibling.read(1).await, ["a"]);
-        assert_eq!(rig.judged.times("slow2999"), 0, "the sibling waited for the entire scan, or its activity was not detected");
+        assert_eq!(
+            rig.judged.times("slow2999"),
+            0,
+            "the sibling waited for the entire scan, or its activity was not detected"
+        );
     }
     assert!(rig.judged.times("a") > 0);
 }

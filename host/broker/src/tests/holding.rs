@@ -30,7 +30,10 @@ async fn replacement_filter_resumes_without_loss_or_duplicates() {
     let reason = until_paused(&topic).await;
     let version = env!("CARGO_PKG_VERSION");
     assert!(reason.starts_with(&format!("test.Words (version {version}) does not come back")), "{reason}");
-    assert!(reason.contains("weir extension rollback test.Words"), "the reason must name the remedy: {reason}");
+    assert!(
+        reason.contains("weir extension rollback test.Words"),
+        "the reason must name the remedy: {reason}"
+    );
     let figures = rig.broker.figures();
     assert_eq!((figures.held_threads, figures.paused_subscriptions), (1, 1));
 
@@ -39,7 +42,11 @@ async fn replacement_filter_resumes_without_loss_or_duplicates() {
     rig.extensions.put_builtin(words(&successor).with_version("2"));
     assert_eq!(client.read(3).await, ["a", "hang0", "b"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
-    assert_eq!((stats.paused, rig.broker.figures().held_threads), (None, 1), "the worker must still be blocked");
+    assert_eq!(
+        (stats.paused, rig.broker.figures().held_threads),
+        (None, 1),
+        "the worker must still be blocked"
+    );
     // The hung call now returns, and its verdicts are discarded.
     rig.judged.let_go();
     publish(&topic, ["no1", "c"].map(single)).await;

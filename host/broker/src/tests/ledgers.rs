@@ -173,7 +173,11 @@ async fn maintenance_runs_on_unloaded_topics() {
     until(&*rig.topic("t").await, |stats| stats.msg_backlog == 0).await;
     drop(client);
     rig.broker.look_after_idle().await;
-    assert_eq!((rig.broker.loaded().len(), ledgers().len()), (1, 3), "a loaded topic must be left to its own maintenance");
+    assert_eq!(
+        (rig.broker.loaded().len(), ledgers().len()),
+        (1, 3),
+        "a loaded topic must be left to its own maintenance"
+    );
     let rig = rig.restart().await;
     rig.broker.look_after_idle().await;
     assert_eq!(rig.broker.engine().log.ledgers(id).unwrap().len(), 1);

@@ -229,14 +229,23 @@ impl World {
         for (index, text) in &shown {
             assert!(!self.completed.contains(text), "{text} was delivered after its acknowledgement");
             let (position, published_index) = self.published[text];
-            assert!(id == position || is_alias(id), "{text} was published as {position:?} but delivered as {id:?}");
+            assert!(
+                id == position || is_alias(id),
+                "{text} was published as {position:?} but delivered as {id:?}"
+            );
             if matches!(app.habit, Habit::Declared | Habit::Modern) {
-                assert_eq!(*index, published_index, "{text} was delivered with a different index than it was published with");
+                assert_eq!(
+                    *index, published_index,
+                    "{text} was delivered with a different index than it was published with"
+                );
             }
             // A crash can lose the record that a message was filtered out, and another filter may then accept
             // it.
             let is_new = self.parts.get(&id).is_some_and(|before| !before.contains(text));
-            assert!(!is_new || text.starts_with("no"), "{text} was added to the part already delivered as {id:?}");
+            assert!(
+                !is_new || text.starts_with("no"),
+                "{text} was added to the part already delivered as {id:?}"
+            );
         }
         self.parts.insert(id, shown.values().cloned().collect());
         if Some(signed(id)) <= app.acknowledged {

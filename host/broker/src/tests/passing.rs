@@ -69,7 +69,10 @@ async fn auto_created_topic_is_removed_when_unused() {
     assert!(rig.broker.info(&name).is_some(), "the topic must stay while it is in use");
     drop(producer);
     rig.broker.forget_unused(&mut unused);
-    assert!(rig.broker.info(&name).is_some(), "the topic must stay for one more pass, in case its producer reconnects");
+    assert!(
+        rig.broker.info(&name).is_some(),
+        "the topic must stay for one more pass, in case its producer reconnects"
+    );
     rig.broker.forget_unused(&mut unused);
     assert!(rig.broker.info(&name).is_none());
 

@@ -110,7 +110,11 @@ async fn verdict_on_the_first_chunk_applies_to_all_chunks() {
     assert_eq!(client.read(5).await, ["|b 1/2", "no|b 2/2", "|d 2/2", "later|c 1/2", "no|c 2/2"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
     let FilterStats { processed, accepted, rejected, rescheduled, .. } = stats.filter;
-    assert_eq!((processed, accepted, rejected, rescheduled), (5, 3, 1, 1), "a chunked message must count once");
+    assert_eq!(
+        (processed, accepted, rejected, rescheduled),
+        (5, 3, 1, 1),
+        "a chunked message must count once"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +129,11 @@ async fn backlog_analysis_and_replay_handle_whole_messages() {
     assert_eq!(of_entries, [3, 3, 2], "{found:?}");
     let mut replay = topic.replay(None, SeekTo::Earliest).await.unwrap();
     let replayed = replay.read().unwrap().unwrap();
-    assert_eq!((replayed.messages(), replay.unreadable()), (3, 0), "each message must be replayed once, except the incomplete `d`");
+    assert_eq!(
+        (replayed.messages(), replay.unreadable()),
+        (3, 0),
+        "each message must be replayed once, except the incomplete `d`"
+    );
 }
 
 /// A time slice ends, or the chain pauses, between a message's first and last chunk.
@@ -138,7 +146,10 @@ async fn last_chunk_follows_the_first_verdict_when_read_again() {
     publish(&topic, first.into_iter().chain(slow).chain(last)).await;
     let mut got = client.read(103).await;
     // The first chunk is delivered as soon as its message is complete.
-    let first = got.iter().position(|text| text == "|a 1/2").expect("the first chunk should be delivered before the last");
+    let first = got
+        .iter()
+        .position(|text| text == "|a 1/2")
+        .expect("the first chunk should be delivered before the last");
     got.remove(first);
     assert_eq!(got.split_off(100), ["no|a 2/2", "yes|c 1/1"]);
 }

@@ -89,7 +89,11 @@ async fn consecutive_bad_messages_do_not_stop_a_working_filter() {
     publish(&topic, (0..1200).map(|n| single(&format!("bad{n}")))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let stats = until(&topic, |stats| stats.paused.is_some()).await;
-    assert_eq!((stats.msg_backlog, stats.filter.withheld_now), (1200, 0), "nothing may be withheld while the filter itself may be at fault");
+    assert_eq!(
+        (stats.msg_backlog, stats.filter.withheld_now),
+        (1200, 0),
+        "nothing may be withheld while the filter itself may be at fault"
+    );
     publish(&topic, [single("a")]).await;
     assert_eq!(client.read(1).await, ["a"]);
     until(&topic, |stats| stats.filter.quarantined_now == 1200).await;

@@ -39,7 +39,11 @@ async fn message_is_quarantined_after_max_attempts_and_the_cursor_advances() {
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     assert_eq!(client.read(3).await, ["a", "b", "c", "d"]);
     let stats = until_set_aside(&topic, 3).await;
-    assert_eq!(client.consumer.mark_delete(), positions.last().copied(), "quarantined messages must not hold back the cursor");
+    assert_eq!(
+        client.consumer.mark_delete(),
+        positions.last().copied(),
+        "quarantined messages must not hold back the cursor"
+    );
     assert_eq!((stats.filter.quarantined, stats.filter.withheld_now), (3, 0));
     assert_eq!(stats.filter.broke_withheld, 3);
     assert_eq!(rig.judged.times("bad0"), TRIES as usize);
@@ -93,7 +97,11 @@ async fn released_messages_are_evaluated_by_the_active_binding() {
     client.ack(positions[1], None).await;
     assert_eq!(client.consumer.mark_delete(), subscription::before(positions[1]));
     let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.msg_backlog, stats.filter.quarantined_now), (1, 2), "a released message must be in the backlog, not in the quarantine");
+    assert_eq!(
+        (stats.msg_backlog, stats.filter.quarantined_now),
+        (1, 2),
+        "a released message must be in the backlog, not in the quarantine"
+    );
     client.ack(delivery.position, None).await;
     until_set_aside(&topic, 2).await;
     assert_eq!(client.consumer.mark_delete(), Some(positions[2]));
@@ -149,7 +157,11 @@ async fn dropped_messages_are_acked_permanently() {
     let client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     until_set_aside(&topic, 4).await;
     let batched = WhichQuarantined::These(vec![(positions[1], None)]);
-    assert_eq!(topic.drop_quarantined("s", batched).await.unwrap(), 2, "an id without an index must select the entire entry");
+    assert_eq!(
+        topic.drop_quarantined("s", batched).await.unwrap(),
+        2,
+        "an id without an index must select the entire entry"
+    );
     assert_eq!(topic.drop_quarantined("s", WhichQuarantined::All).await.unwrap(), 2);
     assert_eq!(topic.drop_quarantined("s", WhichQuarantined::All).await.unwrap(), 0);
     until_set_aside(&topic, 0).await;
@@ -176,7 +188,11 @@ async fn seek_releases_only_quarantined_messages_from_its_position_on() {
     client.consumer.seek(SeekTo::Position(positions[1])).await.unwrap();
     rig.bind("t", OnFailure::Deliver).await;
     client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    assert_eq!(client.read(3).await, ["a", "bad1", "b", "bad2"], "the seek must redeliver them without a release");
+    assert_eq!(
+        client.read(3).await,
+        ["a", "bad1", "b", "bad2"],
+        "the seek must redeliver them without a release"
+    );
     until_set_aside(&topic, 1).await;
     assert_eq!(places(&topic).await, [(positions[0], 0)], "redelivered messages must leave the quarantine");
     // After a seek to the end, quarantined messages still wait for the operator.

@@ -61,7 +61,11 @@ async fn index_acks_apply_to_a_batch_that_was_never_delivered_before() {
         client.ack(position, Some(vec![1])).await;
     }
     client.consumer.redeliver(None);
-    assert_eq!(client.read(2).await, ["a", "b", "d"], "the first batch's ack may refer to a different batch format");
+    assert_eq!(
+        client.read(2).await,
+        ["a", "b", "d"],
+        "the first batch's ack may refer to a different batch format"
+    );
 }
 
 /// To acknowledge part of a batch cumulatively, clients acknowledge up to the preceding entry.

@@ -282,7 +282,10 @@ impl MessageFilter for Words {
         };
         let slow = rows.iter().map(text).filter(|text| text.starts_with("slow")).count();
         if slow >= TOO_MANY {
-            return Err(Broke { kind: BrokeKind::Deadline, reason: "too many slow messages in one call".to_owned() });
+            return Err(Broke {
+                kind: BrokeKind::Deadline,
+                reason: "too many slow messages in one call".to_owned(),
+            });
         }
         #[expect(clippy::disallowed_methods, reason = "simulates a slow filter")]
         std::thread::sleep(SLOW * u32::try_from(slow).unwrap());
@@ -481,7 +484,10 @@ pub(super) async fn until(topic: &Topic, check: impl Fn(&SubscriptionStats) -> b
         if check(&stats) {
             return stats;
         }
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for the expected stats: {stats:#?}");
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "timed out waiting for the expected stats: {stats:#?}"
+        );
         tokio::task::yield_now().await;
     }
 }
@@ -491,7 +497,10 @@ pub(super) async fn until_rows_are_written(topic: &Topic) {
     let subscription = topic.subscription("s").unwrap();
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while !subscription.window.lock().unwritten_rows().is_empty() {
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for the quarantine rows to be persisted");
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "timed out waiting for the quarantine rows to be persisted"
+        );
         tokio::task::yield_now().await;
     }
 }

@@ -73,7 +73,11 @@ async fn schemas_are_deleted_with_their_topic() {
         add(topic).await;
     }
     rig.broker.delete_topic(&name("t"), false).await.unwrap();
-    assert_eq!(versions(&rig, "t").await, [0], "the non-persistent topic of the same name still uses the schema");
+    assert_eq!(
+        versions(&rig, "t").await,
+        [0],
+        "the non-persistent topic of the same name still uses the schema"
+    );
     rig.broker.delete_topic(&name("non-persistent://public/default/t"), false).await.unwrap();
     assert_eq!(versions(&rig, "t").await, [0; 0]);
     assert_eq!(versions(&rig, "t2").await, [0]);

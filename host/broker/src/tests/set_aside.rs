@@ -148,7 +148,10 @@ impl World {
             if rests && self.n_pauses == n_pauses {
                 let breaks = |name: &&String| name.starts_with("bad") || name.starts_with("sick");
                 let n_broke = self.rig.judged.0.lock().iter().filter(breaks).count();
-                assert!(self.has_news && n_broke >= 32, "the circuit breaker opened without cause: {stats:#?}");
+                assert!(
+                    self.has_news && n_broke >= 32,
+                    "the circuit breaker opened without cause: {stats:#?}"
+                );
                 self.n_pauses += 1;
                 self.publish(false, &["yes"]).await;
                 self.judge();

@@ -99,16 +99,25 @@ impl World {
         let Ok(delivery) = next else { return false };
         let delivery = delivery.expect("the consumer should stay open");
         let (at, text) = (delivery.position, texts(&delivery.entry).remove(0));
-        let key = *self.owed.get(&at).unwrap_or_else(|| panic!("{text} was delivered although it is filtered out or acknowledged"));
+        let key = *self
+            .owed
+            .get(&at)
+            .unwrap_or_else(|| panic!("{text} was delivered although it is filtered out or acknowledged"));
         let in_line = |other: char| match self.kind {
             SubscriptionType::Shared => false,
             SubscriptionType::KeyShared => other == key,
             SubscriptionType::Exclusive | SubscriptionType::Failover => true,
         };
         for (other, holder) in self.holders.iter().enumerate() {
-            assert!(!holder.has.contains_key(&at), "{text} was delivered to {who} while outstanding at {other}");
+            assert!(
+                !holder.has.contains_key(&at),
+                "{text} was delivered to {who} while outstanding at {other}"
+            );
             let of_line = holder.has.values().find(|key| in_line(**key));
-            assert!(other == who || of_line.is_none(), "{text} was delivered to {who} while {other} holds an entry that is ordered with it");
+            assert!(
+                other == who || of_line.is_none(),
+                "{text} was delivered to {who} while {other} holds an entry that is ordered with it"
+            );
         }
         let holder = &mut self.holders[who];
         holder.again.remove(&at);
@@ -186,7 +195,11 @@ impl World {
         self.come(1000).await;
         let deadline = tokio::time::Instant::now() + PATIENCE;
         while !self.owed.is_empty() {
-            assert!(tokio::time::Instant::now() < deadline, "these entries were never delivered: {:?}", self.owed);
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "these entries were never delivered: {:?}",
+                self.owed
+            );
             for who in 0..self.holders.len() {
                 while let Some(at) = self.holders[who].has.keys().next().copied() {
                     self.acknowledge(who, at).await;

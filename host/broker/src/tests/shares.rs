@@ -81,7 +81,11 @@ async fn consumers_of_one_connection_do_not_starve_each_other() {
     // The dispatcher tasks release their remaining memory when they finish.
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while budget.held() > 0 {
-        assert!(tokio::time::Instant::now() < deadline, "{} bytes of the budget were not released", budget.held());
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "{} bytes of the budget were not released",
+            budget.held()
+        );
         tokio::task::yield_now().await;
     }
 }

@@ -132,7 +132,10 @@ async fn subscriptions_without_consumers_do_not_count_as_sharers() {
     clients.truncate(1);
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while topic.core().shares() {
-        assert!(tokio::time::Instant::now() < deadline, "subscriptions without consumers still count as sharers");
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "subscriptions without consumers still count as sharers"
+        );
         tokio::task::yield_now().await;
     }
 }

@@ -55,7 +55,9 @@ async fn diagnosis_reports_each_messages_state_and_verdicts() {
     client.consumer.flow(100);
     assert_eq!(client.read(1).await, ["b"]);
     until(&topic, |stats| stats.filter.quarantined_now == 1).await;
-    let State::Quarantined(row) = state(&topic, sent[2], None).await else { panic!("the message should be quarantined") };
+    let State::Quarantined(row) = state(&topic, sent[2], None).await else {
+        panic!("the message should be quarantined")
+    };
     assert_eq!((row.times, said(&topic, sent[2], None).await), (2, vec!["failed", "failed"]));
 
     for (position, index, reason) in [

@@ -109,7 +109,10 @@ impl Queued {
     pub async fn ready(self) -> Result<Producer, BrokerError> {
         let Self { mut producer, turn } = self;
         let epoch = turn.await.map_err(|_closed| {
-            BrokerError::Closing(format!("the topic was closed while producer {} was waiting for exclusive access", producer.name()))
+            BrokerError::Closing(format!(
+                "the topic was closed while producer {} was waiting for exclusive access",
+                producer.name()
+            ))
         })??;
         producer.begin_epoch(epoch).await?;
         producer.resume().await;

@@ -182,9 +182,10 @@ impl Topic {
                 };
                 let others = subscription.consumers_beside(asking);
                 if others > 0 && !force {
-                    let reason =
-                        format!("subscription {name} is in use by other consumers (connected consumers: \
-                             {others})");
+                    let reason = format!(
+                        "subscription {name} is in use by other consumers (connected consumers: \
+                             {others})"
+                    );
                     return Err(BrokerError::InUse(reason));
                 }
                 topic.core.take_out(&mut state, &name).expect("the subscription was just found")

@@ -69,7 +69,10 @@ async fn short_configuration_is_sent_in_a_header() {
         admin.register("demo.Late", Bytes::from_static(b"wasm"), Some(&config), true),
         server.answer("200 OK", "{}")
     );
-    let header = headers.lines().find_map(|line| line.strip_prefix("x-weir-config: ")).expect("the header should be present");
+    let header = headers
+        .lines()
+        .find_map(|line| line.strip_prefix("x-weir-config: "))
+        .expect("the header should be present");
     assert!(header.is_ascii(), "{header}");
     assert_eq!(line, "PUT /weir/v1/extensions/demo.Late?force=true HTTP/1.1");
     // The harness shows headers in lower case.

@@ -28,7 +28,9 @@ async fn listing_request_carries_properties() {
         Some("3b616a66"),
     );
     let (list, ()) = join!(listing, async {
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected GET_TOPICS_OF_NAMESPACE") };
+        let Command::GetTopicsOfNamespace(asked) = peer.command().await else {
+            panic!("expected GET_TOPICS_OF_NAMESPACE")
+        };
         assert_eq!(asked.namespace, "public/default");
         assert_eq!(asked.mode(), TopicsMode::All);
         assert_eq!(asked.topics_pattern(), "persistent://public/default/.*");
@@ -58,7 +60,9 @@ async fn failed_listing_returns_an_error() {
     let (client, mut peer) = connected(&server).await;
     let listing = client.topics_of_namespace("t/n", TopicsMode::Persistent, None, &[], None);
     let (list, ()) = join!(listing, async {
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected GET_TOPICS_OF_NAMESPACE") };
+        let Command::GetTopicsOfNamespace(asked) = peer.command().await else {
+            panic!("expected GET_TOPICS_OF_NAMESPACE")
+        };
         peer.send(CommandError {
             request_id: asked.request_id,
             error: ServerError::MetadataError.into(),
@@ -122,7 +126,9 @@ async fn lookup_follows_redirects() {
         ..Default::default()
     };
     let (connection, _open) = join!(client.connection_for("x"), async {
-        let Some(Frame::Simple(Command::LookupTopic(asked))) = peer.next().await else { panic!("expected LOOKUP") };
+        let Some(Frame::Simple(Command::LookupTopic(asked))) = peer.next().await else {
+            panic!("expected LOOKUP")
+        };
         assert!(!asked.authoritative());
         peer.send(answer(asked.request_id, &second, LookupType::Redirect)).await;
         let mut other = second.accept().await;

@@ -54,7 +54,9 @@ async fn token_is_sent_on_connect_and_on_auth_challenge() {
     let (ours, theirs) = duplex(1 << 20);
     let mut peer = Peer::new(theirs);
     let server = async {
-        let Some(Frame::Simple(Command::Connect(connect))) = peer.next().await else { panic!("expected CONNECT") };
+        let Some(Frame::Simple(Command::Connect(connect))) = peer.next().await else {
+            panic!("expected CONNECT")
+        };
         assert_eq!(connect.auth_method_name(), "token");
         assert_eq!(connect.auth_data.unwrap(), "secret");
         peer.send(CommandAuthChallenge::default()).await;

@@ -49,13 +49,11 @@ impl Description {
         let answer: Answer = match serde_json::from_str(json) {
             Ok(answer) => answer,
             Err(error) => {
-                return refuse(format!(
-                    "the artifact's description is invalid ({error}): {}",
-                    cut(json)
-                ));
+                return refuse(format!("the artifact's description is invalid ({error}): {}", cut(json)));
             }
         };
-        let class = ClassName::new(&answer.class).map_err(|error| OpenError(format!("the artifact declares an invalid class: {error}")))?;
+        let class = ClassName::new(&answer.class)
+            .map_err(|error| OpenError(format!("the artifact declares an invalid class: {error}")))?;
         if answer.contract.split('.').next() != Some(CONTRACT) {
             return refuse(format!(
                 "{class} was built for contract version {}, but this host supports {CONTRACT}.x",
@@ -112,8 +110,7 @@ pub(crate) fn fields_of(json: &str) -> Result<Vec<Field>, Broke> {
 /// `{"subscription-property": name}`, `{"consumer-property": name}` or `{"field": name}`. The types are in
 /// [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
 fn fields(json: &str) -> Result<Vec<Field>, String> {
-    let wrong =
-        |why: String| format!("the extension declares an invalid field list: {why}");
+    let wrong = |why: String| format!("the extension declares an invalid field list: {why}");
     if json.len() > MAX_DESCRIPTION {
         return Err(wrong(format!("{} bytes exceed the size limit", json.len())));
     }
@@ -180,7 +177,10 @@ mod tests {
         refused(r#"{"class":"a","kinds":["sorter"],"contract":"1.0"}"#, "sorter");
         refused(r#"{"class":"a b","kinds":["filter"],"contract":"1.0"}"#, "contains ' '");
         refused(r#"{"class":"a","kinds":[],"contract":"1.0"}"#, "neither a filter nor a lister");
-        refused(r#"{"class":"a","kinds":["filter"],"contract":"2.0"}"#, "contract version 2.0, but this host supports 1.x");
+        refused(
+            r#"{"class":"a","kinds":["filter"],"contract":"2.0"}"#,
+            "contract version 2.0, but this host supports 1.x",
+        );
         refused(&" ".repeat(MAX_DESCRIPTION + 1), "the limit is 1048576");
     }
 

@@ -21,7 +21,9 @@ pub(crate) fn sniff(bytes: &[u8]) -> Result<Form, OpenError> {
         [] => refuse("the file is empty".into()),
         [0, b'a', b's', b'm', rest @ ..] => wasm(bytes.len(), rest),
         [0x7f, b'E', b'L', b'F', ..] => elf(bytes),
-        [b'M', b'Z', ..] => refuse("found a Windows program; expected a WebAssembly component or an ELF library".into()),
+        [b'M', b'Z', ..] => {
+            refuse("found a Windows program; expected a WebAssembly component or an ELF library".into())
+        }
         [0xfe | 0xcf, 0xed | 0xfa, ..] => {
             refuse("found a macOS library; expected a WebAssembly component or an ELF library".into())
         }
@@ -34,7 +36,8 @@ pub(crate) fn sniff(bytes: &[u8]) -> Result<Form, OpenError> {
         _ => refuse(match text(bytes) {
             Some(text) if is_html(text) => {
                 "found an HTML page (possibly from a failed download); expected a WebAssembly \
-                     component or an ELF library".into()
+                     component or an ELF library"
+                    .into()
             }
             Some(text) => format!(
                 "found text starting with {:?}; expected a WebAssembly component or an ELF library",
@@ -55,7 +58,8 @@ fn wasm(len: usize, rest: &[u8]) -> Result<Form, OpenError> {
         [0x0d, 0, 1, 0, sections @ ..] => match cut(sections) {
             None => Ok(Form::Component),
             Some(missing) => Err(OpenError(format!(
-                "{CUT}: it ends at byte {len}, but its last section ends at byte {}", len as u64 + missing
+                "{CUT}: it ends at byte {len}, but its last section ends at byte {}",
+                len as u64 + missing
             ))),
         },
         [1, 0, 0, 0, ..] => Err(OpenError(

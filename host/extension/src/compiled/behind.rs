@@ -92,7 +92,9 @@ impl Shared {
             });
             match replaced {
                 Ok(()) => info!(sha256, class = code.class(), "activated Cranelift code"),
-                Err(NotCompiled::GivenUp) => debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down"),
+                Err(NotCompiled::GivenUp) => {
+                    debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down")
+                }
                 Err(error) => {
                     info!(sha256, class = code.class(), %error, "compilation with Cranelift failed; Winch code remains active");
                     code.abandon_tier_up(error.to_string());

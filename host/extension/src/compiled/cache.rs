@@ -137,7 +137,8 @@ pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
 /// Opens a file of executable code. It must be a regular file that this user owns and no other user can
 /// write.
 fn open_own(path: &Path) -> io::Result<File> {
-    let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).expect("open flags fit in an i32");
+    let flags =
+        i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).expect("open flags fit in an i32");
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     let metadata = file.metadata()?;
     let most = MAX_COMPILED + frame::HEADER as u64;

@@ -99,7 +99,10 @@ fn instance_tiers_up_between_batches() {
     let (loaded, tier) = compiler.opened(&runtime, &bytes);
     assert_eq!(tier, Tier::Winch);
     let compiled_by = || loaded.compiled_by().unwrap();
-    assert_eq!((compiled_by().by, compiled_by().note.as_deref()), ("winch", Some("compiling with Cranelift")));
+    assert_eq!(
+        (compiled_by().by, compiled_by().note.as_deref()),
+        ("winch", Some("compiling with Cranelift"))
+    );
     let (mut warm, fields) = filter(&loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
     messages.row().property("do", "first");
@@ -222,7 +225,11 @@ fn corrupt_or_mismatched_cache_files_are_recompiled() {
     let foreign = files(&folder).into_iter().find(|path| path != place).unwrap();
     fs::copy(place, &foreign).unwrap();
     let (loaded, _) = compiler.opened(&runtime, &other);
-    assert_eq!(loaded.description().class.as_str(), "demo.GrowsInJudge", "the other artifact's code is not used");
+    assert_eq!(
+        loaded.description().class.as_str(),
+        "demo.GrowsInJudge",
+        "the other artifact's code is not used"
+    );
     assert_eq!(compiler.counted(), [4, 1, 2]);
 }
 

@@ -86,7 +86,10 @@ impl Code {
         let linked = Linked::new(component, Tier::Cranelift, ticker, &self.limits, speaker, cost)?;
         let described = linked.describe(&self.limits)?;
         if described.class.as_str() != self.class() {
-            return Err(OpenError(format!("the recompiled component declares a different class, {}", described.class)));
+            return Err(OpenError(format!(
+                "the recompiled component declares a different class, {}",
+                described.class
+            )));
         }
         self.linked.store(Arc::new(linked));
         before.superseded.store(true, Ordering::Release);

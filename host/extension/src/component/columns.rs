@@ -141,7 +141,9 @@ fn padded(length: usize) -> usize {
 fn too_large(n: usize) -> Broke {
     Broke {
         kind: BrokeKind::Memory,
-        reason: format!("the fields that the filter reads from {n} messages exceed the limit of {MAX_BATCH} bytes"),
+        reason: format!(
+            "the fields that the filter reads from {n} messages exceed the limit of {MAX_BATCH} bytes"
+        ),
     }
 }
 

@@ -36,11 +36,15 @@ impl Made {
         if found != fields {
             return Err(Broke {
                 kind: BrokeKind::BadAnswer,
-                reason: "the filter declared different fields than it did earlier for the same configuration".into(),
+                reason: "the filter declared different fields than it did earlier for the same configuration"
+                    .into(),
             });
         }
         let Some(judge) = &origin.linked.exports.judge else {
-            return Err(Broke { kind: BrokeKind::Error, reason: format!("{} is not a filter", code.class()) });
+            return Err(Broke {
+                kind: BrokeKind::Error,
+                reason: format!("{} is not a filter", code.class()),
+            });
         };
         let judge = guest.function(judge, "judge")?;
         Ok(Self { guest, judge, origin })

@@ -207,7 +207,9 @@ pub(super) fn define(
 
 fn unknown(name: &str) -> OpenError {
     let name = super::cut(name);
-    OpenError(format!("the component imports {name:?}, which weir does not provide; expected {HOST}, {TOPICS} or wasi:*"))
+    OpenError(format!(
+        "the component imports {name:?}, which weir does not provide; expected {HOST}, {TOPICS} or wasi:*"
+    ))
 }
 
 type Context<'a> = StoreContextMut<'a, State>;
@@ -222,9 +224,7 @@ fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
         let payload = match payloads.get(index as usize) {
             Some(Some(payload)) => Ok(payload.to_vec()),
             Some(None) => Err(format!("message {index} has no payload")),
-            None if payloads.is_empty() => {
-                Err("the filter did not declare the payload field".into())
-            }
+            None if payloads.is_empty() => Err("the filter did not declare the payload field".into()),
             None => Err(format!("there is no message {index} in this batch")),
         };
         context.data_mut().allowance.handle(payload.as_ref().map_or(0, Vec::len))?;
@@ -364,11 +364,15 @@ pub(super) fn wrong_world(engine: &Engine, component: &Component) -> String {
     if let Some(other) = exports.iter().filter(ours).find(|name| !name.contains("@1.")) {
         let version = other.split_once('@').map_or("(none)", |(_, version)| version);
         let (version, other) = (super::cut(version), super::cut(other));
-        return format!("the component was built for contract version {version}, but this host supports 1.x: it \
-             exports {other}");
+        return format!(
+            "the component was built for contract version {version}, but this host supports 1.x: it \
+             exports {other}"
+        );
     }
     if exports.iter().any(|name| name.starts_with(TEXT_FILTER)) {
-        return format!("the component exports {TEXT_FILTER}, which this host does not support yet; expected {FILTER}");
+        return format!(
+            "the component exports {TEXT_FILTER}, which this host does not support yet; expected {FILTER}"
+        );
     }
     let found = match &exports[..] {
         [] => "nothing".to_owned(),

@@ -54,7 +54,10 @@ impl ComponentLister {
     pub(super) fn new(code: &Arc<Code>, config: &str) -> Result<Self, Broke> {
         let (mut guest, origin, _) = code.configured(config)?;
         let Some(answer) = &origin.linked.exports.answer else {
-            return Err(Broke { kind: BrokeKind::Error, reason: format!("{} is not a lister", code.class()) });
+            return Err(Broke {
+                kind: BrokeKind::Error,
+                reason: format!("{} is not a lister", code.class()),
+            });
         };
         let answer = guest.function(answer, "answer")?;
         Ok(Self { guest, answer, origin })
@@ -69,8 +72,9 @@ impl TopicLister for ComponentLister {
             *self = better;
         }
         let broke = |kind: BrokeKind, reason: String| Broke { kind, reason };
-        let request = serde_json::to_string(request)
-            .map_err(|error| broke(BrokeKind::Error, format!("cannot serialize the listing request: {error}")))?;
+        let request = serde_json::to_string(request).map_err(|error| {
+            broke(BrokeKind::Error, format!("cannot serialize the listing request: {error}"))
+        })?;
         let sets = &mut self.guest.store.data_mut().sets;
         sets.topics = Some(topics.clone());
         sets.answer += 1;
@@ -78,11 +82,14 @@ impl TopicLister for ComponentLister {
         let state = self.guest.store.data_mut();
         state.sets.topics = None;
         let set = answer?.0.map_err(|reason| broke(BrokeKind::Error, cut(&reason)))?;
-        let set = state
-            .drop_set(set)
-            .map_err(|error| broke(BrokeKind::BadAnswer, format!("the lister returned an invalid topic set: {error}")))?;
+        let set = state.drop_set(set).map_err(|error| {
+            broke(BrokeKind::BadAnswer, format!("the lister returned an invalid topic set: {error}"))
+        })?;
         if set.answer != state.sets.answer {
-            return Err(broke(BrokeKind::BadAnswer, "the lister returned a topic set from an earlier call".into()));
+            return Err(broke(
+                BrokeKind::BadAnswer,
+                "the lister returned a topic set from an earlier call".into(),
+            ));
         }
         Ok(set.topics)
     }

@@ -91,7 +91,11 @@ fn component_cannot_access_files_network_or_environment() {
     let (component, library) =
         (misbehaving(&bench, PATIENT), bench.native(&guest("misbehaving.so")).unwrap());
     let all = ["read-a-file", "listen", "read-the-environment"];
-    assert_eq!(told(&*library, &all).unwrap(), [Verdict::Accept; 3], "a native library has access to all of them");
+    assert_eq!(
+        told(&*library, &all).unwrap(),
+        [Verdict::Accept; 3],
+        "a native library has access to all of them"
+    );
     breaks(&*component, "read-a-file", BrokeKind::Trap, "wasi:filesystem");
     breaks(&*component, "listen", BrokeKind::Trap, "wasi:sockets");
     assert_eq!(told(&*component, &["read-the-environment"]).unwrap(), [Verdict::Reject]);
@@ -192,10 +196,7 @@ fn failed_instance_rejects_later_calls() {
     filter.judge(&messages, &[0], &mut verdicts).unwrap_err();
     let broke = filter.judge(&messages, &[1], &mut verdicts).unwrap_err();
     assert_eq!(broke.kind, BrokeKind::Trap);
-    assert!(
-        broke.reason.contains("must be discarded") && broke.reason.contains("told to panic"),
-        "{broke}"
-    );
+    assert!(broke.reason.contains("must be discarded") && broke.reason.contains("told to panic"), "{broke}");
     assert!(verdicts.is_empty());
 }
 

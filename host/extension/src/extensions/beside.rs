@@ -40,7 +40,8 @@ impl Extensions {
         let class = match &source {
             Source::Upload { class, .. } => class.clone(),
             Source::File(_) | Source::Group { .. } => {
-                let reason = "a candidate must be uploaded; files in the plugin directory are activated directly";
+                let reason =
+                    "a candidate must be uploaded; files in the plugin directory are activated directly";
                 return Err(RegisterError::Refused(reason.to_owned()));
             }
         };
@@ -82,7 +83,8 @@ impl Extensions {
         let sha256 = &record.checksums.sha256;
         let bytes = door.store.artifact(sha256).map_err(RegisterError::Store)?;
         if Checksums::of(&bytes) != record.checksums {
-            let reason = format!("the candidate's stored artifact {sha256} is corrupt: its digest does not match");
+            let reason =
+                format!("the candidate's stored artifact {sha256} is corrupt: its digest does not match");
             return Err(RegisterError::Refused(reason));
         }
         let config = config.clone().map(Arc::new);
@@ -213,7 +215,9 @@ impl Extensions {
             info!(%class, version, sha256, "candidate is running in shadow mode");
             return Ok(registered(now.candidate.is_some(), false));
         }
-        Err(RegisterError::Refused(format!("{class} changed repeatedly while the candidate was being validated; retry the upload")))
+        Err(RegisterError::Refused(format!(
+            "{class} changed repeatedly while the candidate was being validated; retry the upload"
+        )))
     }
 
     /// Returns the entry of a class that can have a candidate.

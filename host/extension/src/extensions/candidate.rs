@@ -113,7 +113,9 @@ impl Candidate {
         let version = self.opened.as_ref().map_err(Clone::clone)?;
         let none = no_config();
         let config = config.or(self.config.as_deref()).unwrap_or(&none);
-        version.configured(config).map_err(|refusal| format!("the candidate rejects its configuration: {refusal}"))
+        version
+            .configured(config)
+            .map_err(|refusal| format!("the candidate rejects its configuration: {refusal}"))
     }
 
     /// Stops the candidate so that it is not called again. Only the first reason is recorded.

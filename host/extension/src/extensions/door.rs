@@ -72,7 +72,8 @@ impl Door {
         let mut uncut = None;
         let loaded = match form {
             Form::Reference => {
-                let text = std::str::from_utf8(bytes).map_err(|error| format!("the reference is not valid UTF-8: {error}"));
+                let text = std::str::from_utf8(bytes)
+                    .map_err(|error| format!("the reference is not valid UTF-8: {error}"));
                 let reference = text.and_then(Reference::parse).map_err(RegisterError::Refused)?;
                 let class = expected.expect("a reference is always registered with a class name").clone();
                 Arc::new(Referring::new(class, reference))

@@ -296,7 +296,9 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     let Formatted { format, value } =
         weir_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     if format != FORMAT {
-        return Err(unreadable(format!("unsupported format version {format}; this weir reads version {FORMAT}")));
+        return Err(unreadable(format!(
+            "unsupported format version {format}; this weir reads version {FORMAT}"
+        )));
     }
     Ok(value)
 }

@@ -120,7 +120,7 @@ pub enum RegisterError {
     #[error(
         "{class}: this version rejects the configuration of a binding, {config}: {}{reason} (weir \
              filter list shows the bindings)",
-                path_prefix(path)
+        path_prefix(path)
     )]
     BoundConfigRefused {
         /// The class.
@@ -142,9 +142,7 @@ pub enum RegisterError {
         key: String,
     },
     /// This artifact was active before and was rolled back.
-    #[error(
-        "{class}: version {version} was rolled back and is not accepted again ({how}): {reason}"
-    )]
+    #[error("{class}: version {version} was rolled back and is not accepted again ({how}): {reason}")]
     TakenBack {
         /// The class.
         class: ClassName,

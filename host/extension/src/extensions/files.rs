@@ -40,9 +40,8 @@ impl Extensions {
             // The file is about to be reloaded; see `forget_digest`.
             _ if taken.sha256.is_empty() => return None,
             None => {
-                let reason = format!(
-                    "{class} was removed; to restore it, copy the file in again or touch it"
-                );
+                let reason =
+                    format!("{class} was removed; to restore it, copy the file in again or touch it");
                 (reason, removed.unwrap_or(self.opened_at))
             }
             Some(entry) => {

@@ -160,7 +160,9 @@ impl Lines {
 impl Opener for Lines {
     fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError> {
         match bytes {
-            [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => Err(OpenError("the file is truncated".into())),
+            [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => {
+                Err(OpenError("the file is truncated".into()))
+            }
             [0, b'a', b's', b'm', ..] => Ok(Form::Component),
             [0x7f, b'E', b'L', b'F', ..] => Ok(Form::Native),
             _ => Err(OpenError(format!("the first bytes are {:02x?}", &bytes[..bytes.len().min(4)]))),
@@ -353,7 +355,10 @@ impl Changes {
         let mut guard = lock.lock();
         let deadline = std::time::Instant::now() + PATIENCE;
         while !holds() {
-            assert!(!condvar.wait_until(&mut guard, deadline).timed_out() || holds(), "timed out waiting for {what}");
+            assert!(
+                !condvar.wait_until(&mut guard, deadline).timed_out() || holds(),
+                "timed out waiting for {what}"
+            );
         }
     }
 }

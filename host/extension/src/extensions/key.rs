@@ -30,9 +30,9 @@ impl ClassName {
             ));
         }
         match text.chars().find(|c| !good(*c)) {
-            Some(bad) => {
-                Err(format!("class name {text:?} contains {bad:?}; only letters, digits and ._-$ are allowed"))
-            }
+            Some(bad) => Err(format!(
+                "class name {text:?} contains {bad:?}; only letters, digits and ._-$ are allowed"
+            )),
             None => Ok(Self(text.into())),
         }
     }

@@ -114,7 +114,9 @@ impl Extensions {
                     Arrival { scope: group, bytes, checksums, origin, declared, config, force: false };
                 return Ok((door, arrival));
             }
-            Source::File(_) => return Err(RegisterError::Refused("expected an upload, but the source is a file".to_owned())),
+            Source::File(_) => {
+                return Err(RegisterError::Refused("expected an upload, but the source is a file".to_owned()));
+            }
         };
         let checksums = door.measure(&bytes, crc32, sha256.as_deref())?;
         if let Some(Err(reason)) = config.as_ref().map(check_config_limits) {

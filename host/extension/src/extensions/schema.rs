@@ -98,11 +98,15 @@ impl Schema {
     pub(crate) fn compile(schema: &Value) -> Result<Self, String> {
         let size = schema.to_string().len();
         if size > MAX_SCHEMA_BYTES {
-            return Err(format!("the configuration schema has {size} bytes; the limit is {MAX_SCHEMA_BYTES}"));
+            return Err(format!(
+                "the configuration schema has {size} bytes; the limit is {MAX_SCHEMA_BYTES}"
+            ));
         }
         References { root: schema, known: HashMap::new() }.written_out(schema, 0).map_err(|reason| {
-            format!("the configuration schema is not a valid JSON Schema in the subset that weir supports: \
-                 {reason}")
+            format!(
+                "the configuration schema is not a valid JSON Schema in the subset that weir supports: \
+                 {reason}"
+            )
         })?;
         jsonschema::options()
             .with_pattern_options(jsonschema::PatternOptions::regex())
@@ -207,7 +211,10 @@ impl<'s> References<'s> {
     fn target(&self, to: &str) -> Result<&'s Value, String> {
         let place = to.strip_prefix('#').filter(|pointer| !pointer.contains('%'));
         place.and_then(|pointer| self.root.pointer(pointer)).ok_or_else(|| {
-            format!("cannot resolve the reference {:?}; expected a JSON pointer into the schema (#/…/…)", to.chars().take(100).collect::<String>())
+            format!(
+                "cannot resolve the reference {:?}; expected a JSON pointer into the schema (#/…/…)",
+                to.chars().take(100).collect::<String>()
+            )
         })
     }
 }

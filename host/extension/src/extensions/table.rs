@@ -422,10 +422,7 @@ impl Record {
             since: self.since,
             until: self.left.as_ref().map(|left| left.at),
             // Older records have no deactivation reason.
-            reason: self
-                .left
-                .as_ref()
-                .map_or_else(|| "replaced".to_owned(), |left| left.reason.clone()),
+            reason: self.left.as_ref().map_or_else(|| "replaced".to_owned(), |left| left.reason.clone()),
         }
     }
 }

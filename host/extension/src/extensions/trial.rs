@@ -422,7 +422,8 @@ impl Extensions {
         self.put_builtin(builtin);
         let entry = self.entry(&class).expect("the built-in was just added");
         let last_good = LastGood::of(&before).expect("a built-in is always loaded");
-        let kind = tried_as(|kind| last_good.version.is(kind)).expect("a version implements at least one kind");
+        let kind =
+            tried_as(|kind| last_good.version.is(kind)).expect("a version implements at least one kind");
         let trial = self.trial(&Key::installed(class), kind.into(), rule, last_good);
         let entry = Entry { trial: Some(trial), ..Entry::clone(&entry) };
         self.swap(self.books.lock(), |table| table.put(entry));
@@ -462,7 +463,9 @@ impl Extensions {
             ),
         };
         if running.of_configuration {
-            return self.configure_back(entry, &reason("the previous configuration")).map_err(|error| error.to_string());
+            return self
+                .configure_back(entry, &reason("the previous configuration"))
+                .map_err(|error| error.to_string());
         }
         let LastGood { sha256, version, .. } = &running.last_good;
         let record = entry.registration.kept.iter().find(|record| record.checksums.sha256 == *sha256);

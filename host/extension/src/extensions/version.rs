@@ -61,7 +61,7 @@ pub struct Configured {
     /// Whether this configuration has produced a verdict.
     works: AtomicBool,
     /// Whether this configuration has failed on a message.
-        has_failed: AtomicBool,
+    has_failed: AtomicBool,
 }
 
 /// Statistics of one batch, which the caller adds to the version's counters.
@@ -310,7 +310,8 @@ impl Version {
     fn configure(&self, config: &Value) -> Result<Arc<Configured>, Refusal> {
         let text = config.to_string();
         if text.len() > MAX_CONFIG_BYTES {
-            let reason = format!("the configuration has {} bytes; the limit is {MAX_CONFIG_BYTES}", text.len());
+            let reason =
+                format!("the configuration has {} bytes; the limit is {MAX_CONFIG_BYTES}", text.len());
             return Err(Refusal::whole(reason));
         }
         self.schema.check(config)?;
@@ -461,7 +462,7 @@ impl Configured {
         let works = tally.accepted + tally.rejected + tally.rescheduled > 0;
         note(&self.counters.works, works);
         note(&self.works, works);
-        note(&self.has_failed,tally.broke > 0);
+        note(&self.has_failed, tally.broke > 0);
     }
 }
 

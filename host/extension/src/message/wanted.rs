@@ -138,7 +138,10 @@ impl WantedProperty {
                 self.fill_slots::<N, WORDS, P>(slots, n, lists, number_slot);
             }
             Column::Slots(slots) => {
-                #[expect(clippy::redundant_closure, reason = "passing the function directly prevents inlining")]
+                #[expect(
+                    clippy::redundant_closure,
+                    reason = "passing the function directly prevents inlining"
+                )]
                 self.fill_slots::<N, WORDS, P>(slots, n, lists, |value| Slot::text(value));
             }
             Column::Texts(texts) => {

@@ -160,7 +160,8 @@ impl Libraries {
     /// Probes a library in a child process and then maps it permanently.
     fn map(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Mapped, OpenError> {
         let copy = self.copy(bytes, sha256)?;
-        let file = File::open(&copy.0).map_err(|error| format!("cannot read the private copy of the library: {error}"));
+        let file = File::open(&copy.0)
+            .map_err(|error| format!("cannot read the private copy of the library: {error}"));
         let file = Arc::new(Mutex::new(file.map_err(OpenError)?));
         // Probe before counting, because a library that fails here was never loaded into weir.
         rehearsal::in_child(&self.child, &copy.0, self.patience)?;
@@ -206,7 +207,9 @@ impl Libraries {
             .and_then(|mut file| file.write_all(bytes));
         match written {
             Ok(()) => Ok(copy),
-            Err(error) => Err(OpenError(format!("cannot write the private copy {}: {error}", copy.0.display()))),
+            Err(error) => {
+                Err(OpenError(format!("cannot write the private copy {}: {error}", copy.0.display())))
+            }
         }
     }
 }
@@ -248,7 +251,10 @@ impl Library {
     pub(super) fn of(header: &'static LibHeader, version: String) -> Result<Self, Refusal> {
         let (major, minor) = version.split_once('.').unwrap_or((&version, "0"));
         if major != "1" {
-            return Err(format!("the library was built for contract version {version}, but this host supports 1.x").into());
+            return Err(format!(
+                "the library was built for contract version {version}, but this host supports 1.x"
+            )
+            .into());
         }
         match minor.split('.').next() {
             #[cfg(test)]
@@ -278,25 +284,33 @@ pub(super) fn header(path: &Path) -> Result<&'static LibHeader, Refusal> {
 /// Converts an `abi_stable` error into a short message.
 pub(super) fn explain(error: &LibraryError) -> Refusal {
     let sentence = match error {
-        LibraryError::OpenError { err, .. } => format!("the system cannot load the library: {}", first_line(err)),
+        LibraryError::OpenError { err, .. } => {
+            format!("the system cannot load the library: {}", first_line(err))
+        }
         LibraryError::GetSymbolError { .. } => {
             "the native library does not export weir's root module; add the SDK's export! macro to \
-                 its crate".into()
+                 its crate"
+                .into()
         }
         LibraryError::IncompatibleVersionNumber { expected_version, actual_version, .. } => {
-            format!("the library was built for contract version {actual_version}, but this host supports \
-                 {expected_version}")
+            format!(
+                "the library was built for contract version {actual_version}, but this host supports \
+                 {expected_version}"
+            )
         }
         LibraryError::InvalidAbiHeader(_) | LibraryError::InvalidCAbi { .. } => {
             "the library was built with a different version of abi_stable; rebuild it with this \
-                 host's SDK".into()
+                 host's SDK"
+                .into()
         }
         LibraryError::AbiInstability(report) => {
             let sentence = "the library's types do not match the contract version that it declares; rebuild it with \
                  the unmodified SDK (the full report is logged at debug level)";
             return Refusal { sentence: sentence.into(), report: Some(report.to_string()) };
         }
-        LibraryError::RootModule { err, .. } => format!("cannot initialize the library's root module: {}", first_line(err)),
+        LibraryError::RootModule { err, .. } => {
+            format!("cannot initialize the library's root module: {}", first_line(err))
+        }
         other => format!("cannot load the library: {}", first_line(other)),
     };
     sentence.into()

@@ -70,7 +70,9 @@ impl Sets {
     fn get(&self, handle: u32) -> Result<TopicSet, RString> {
         let made = self.made.borrow();
         let set = made.get(handle as usize).cloned().flatten();
-        set.ok_or_else(|| format!("topic set {handle} does not exist, or the limit of {MAX_SETS} sets was exceeded").into())
+        set.ok_or_else(|| {
+            format!("topic set {handle} does not exist, or the limit of {MAX_SETS} sets was exceeded").into()
+        })
     }
 
     fn push(&self, set: TopicSet) -> Result<u32, RString> {

@@ -51,7 +51,8 @@ pub(crate) fn rehearse_configuration() -> Result<(), String> {
     let told = told()?;
     let mut parts = told.splitn(2, |byte| *byte == 0);
     let (path, config) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    let config = str::from_utf8(config).map_err(|error| format!("the configuration is not valid UTF-8: {error}"))?;
+    let config =
+        str::from_utf8(config).map_err(|error| format!("the configuration is not valid UTF-8: {error}"))?;
     let answer = match open(path) {
         Ok(extension) => match extension.reads(config) {
             Ok(reads) => format!("{READS}\0{reads}"),
@@ -70,7 +71,10 @@ const READS: &str = "reads";
 fn told() -> Result<Vec<u8>, String> {
     child::limit_self(&[(Resource::Core, 0)])?;
     let mut input = Vec::new();
-    io::stdin().lock().read_to_end(&mut input).map_err(|error| format!("cannot read the library path: {error}"))?;
+    io::stdin()
+        .lock()
+        .read_to_end(&mut input)
+        .map_err(|error| format!("cannot read the library path: {error}"))?;
     Ok(input)
 }
 
@@ -82,7 +86,8 @@ fn open(path: &[u8]) -> Result<Extension, Refusal> {
 fn end_with(task: Task, answer: &str) -> Result<(), String> {
     child::answer(task, answer.as_bytes())?;
     // Kill the process so that the library's exit handlers do not run.
-    kill_process(getpid(), Signal::KILL).map_err(|error| format!("cannot terminate the child process: {error}"))
+    kill_process(getpid(), Signal::KILL)
+        .map_err(|error| format!("cannot terminate the child process: {error}"))
 }
 
 /// Tests a library's configurations in child processes.

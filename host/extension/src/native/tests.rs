@@ -83,7 +83,12 @@ fn constructor_failures_affect_only_the_child_process() {
     assert_eq!(reads.first(), Some(&Field::Property("do".into())));
     let long = std::time::Duration::from_secs(60);
     for (new, patience, kind, because) in [
-        ("abort", long, BrokeKind::Panic, "the library crashed while creating an instance, with signal 6 (SIGABRT)"),
+        (
+            "abort",
+            long,
+            BrokeKind::Panic,
+            "the library crashed while creating an instance, with signal 6 (SIGABRT)",
+        ),
         (
             "wait",
             long / 200,
@@ -188,7 +193,10 @@ fn patched(file: &str, from: &[u8], to: &[u8]) -> Vec<u8> {
 fn incompatible_contract_or_abi_stable_version_is_rejected() {
     let bench = Bench::new();
     for (library, because) in [
-        (patched("next-minor.so", b"1.1.0", b"2.1.0"), "built for contract version 2.1.0, but this host supports 1.x"),
+        (
+            patched("next-minor.so", b"1.1.0", b"2.1.0"),
+            "built for contract version 2.1.0, but this host supports 1.x",
+        ),
         (patched("even.so", b"abi stable library for Rust", b"ABI"), "different version of abi_stable"),
     ] {
         let error = bench.native(&library).err().expect(because).to_string();
@@ -271,7 +279,11 @@ fn load_failures_affect_only_the_child_process() {
         ),
         ("exits", "exit(0);", "exited the process while loading, with exit code 0"),
         ("exits-with-3", "_exit(3);", "exited the process while loading, with exit code 3"),
-        ("hangs", "for (;;) pause();", "did not finish within 300ms: one of its initializers blocks or loops"),
+        (
+            "hangs",
+            "for (;;) pause();",
+            "did not finish within 300ms: one of its initializers blocks or loops",
+        ),
         ("loops", "for (volatile int n = 0;; n++) {}", "did not finish within 300ms"),
         // The forked process holds the output pipe open.
         ("forks", "if (fork() == 0) for (;;) pause();", "does not export weir's root module"),
@@ -334,9 +346,10 @@ fn unmapped_library_does_not_count_towards_the_limit() {
     let child = shell(&format!("cat {}", yes.display()));
     let libraries = Libraries::open(&bench.folder.path().join("native"), child, 1).unwrap();
     let foreign = with_constructor(bench.folder.path(), "foreign", "");
-    for (bytes, because) in
-        [(&b"no library"[..], "the system cannot load the library"), (&foreign, "does not export weir's root module")]
-    {
+    for (bytes, because) in [
+        (&b"no library"[..], "the system cannot load the library"),
+        (&foreign, "does not export weir's root module"),
+    ] {
         let error = libraries.extension(bytes, "foreign", "foreign.so".as_ref()).err().unwrap().to_string();
         assert!(error.contains(because), "{error}");
         assert_eq!(libraries.count(), 0);

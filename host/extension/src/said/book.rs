@@ -211,9 +211,10 @@ impl Page {
         (self.since, self.lines) = (now, 0);
         if dropped > 0 {
             let lines = if dropped == 1 { "line was" } else { "lines were" };
-            let text =
-                format!("{dropped} {lines} not logged: the limit is {LINES_A_SECOND} lines per second for \
-                     each class");
+            let text = format!(
+                "{dropped} {lines} not logged: the limit is {LINES_A_SECOND} lines per second for \
+                     each class"
+            );
             warn!(%class, lines = dropped, "extension exceeded its log rate limit; lines were dropped");
             let weir = Speaker { class: class.clone(), version: "-".into() };
             self.keep(&weir, Level::Warn, None, text);

@@ -21,7 +21,11 @@ fn each_invalid_component_has_its_own_error() {
     refused(&bench, &text("core-module"), "core WebAssembly module");
     refused(&bench, &text("wrong-world"), "exports acme:calculator/sums@1.0.0; expected weir:extension/meta");
     refused(&bench, &text("contract-2"), "built for contract version 2.0.0, but this host supports 1.x");
-    refused(&bench, &text("describes-another-contract"), "built for contract version 2.0, but this host supports 1.x");
+    refused(
+        &bench,
+        &text("describes-another-contract"),
+        "built for contract version 2.0, but this host supports 1.x",
+    );
     refused(&bench, &text("describes-no-json"), "description is invalid");
     refused(&bench, &text("traps-in-describe"), "describe failed (trap)");
     refused(&bench, &text("loops-in-describe"), "describe did not return within 1 s");

@@ -83,7 +83,7 @@ impl AtDoor {
                 Err(RecvTimeoutError::Disconnected) => results.push(one.ended(Said::Refused)),
             }
         }
-                results
+        results
     }
 
     /// Waits for all loads without a timeout.

@@ -41,8 +41,10 @@ pub enum Failure {
     },
     /// The filter failed on a batch, and time ran out while its messages were evaluated individually. This
     /// message is retried later.
-    #[error("{class} failed on a batch and is too slow to evaluate its messages individually; this message \
-         was not evaluated")]
+    #[error(
+        "{class} failed on a batch and is too slow to evaluate its messages individually; this message \
+         was not evaluated"
+    )]
     NotReached {
         /// The filter.
         class: ClassName,

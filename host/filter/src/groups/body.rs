@@ -71,7 +71,10 @@ pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyErr
     }
     if text.starts_with(['(', ';']) {
         if text.len() > MAX_TEXT {
-            return Err(unknown(format!("the component text has {} bytes; the limit is {MAX_TEXT}", text.len())));
+            return Err(unknown(format!(
+                "the component text has {} bytes; the limit is {MAX_TEXT}",
+                text.len()
+            )));
         }
         let component = wat::parse_str(text);
         return component.map(Into::into).map_err(|error| {
@@ -139,10 +142,7 @@ mod tests {
     fn check_refused(body: &[u8], reason: &str) {
         let error = artifact(&Bytes::copy_from_slice(body), &class()).unwrap_err().to_string();
         assert!(error.starts_with(reason), "{error}");
-        assert!(
-            error.contains("send a WebAssembly component in base64")
-                && error.contains("install demo.F")
-        );
+        assert!(error.contains("send a WebAssembly component in base64") && error.contains("install demo.F"));
     }
 
     #[test]

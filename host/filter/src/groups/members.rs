@@ -235,7 +235,11 @@ mod tests {
     fn version_order_from_another_server_is_adopted() {
         let mut group = Group::new();
         assert_eq!(group.sends_after(0, "new", &["old"]), "new");
-        assert_eq!(group.sends(1, "old"), "new", "the old version stays superseded although it is new to this server");
+        assert_eq!(
+            group.sends(1, "old"),
+            "new",
+            "the old version stays superseded although it is new to this server"
+        );
         let mut group = Group::new();
         group.sends(1, "new");
         assert_eq!(group.sends(2, "old"), "old");

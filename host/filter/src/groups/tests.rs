@@ -97,7 +97,11 @@ fn registrations_are_per_group_and_survive_restart() {
     let check = |filters: &GroupFilters| {
         assert_eq!(gets(filters, "one", None), "a ab");
         assert_eq!(gets(filters, "two", None), "b");
-        assert_eq!(gets(filters, "three", Some("demo.A")), "ab", "the group's own registration takes precedence");
+        assert_eq!(
+            gets(filters, "three", Some("demo.A")),
+            "ab",
+            "the group's own registration takes precedence"
+        );
     };
     check(&filters);
     let listed = filters.extensions().list();
@@ -132,7 +136,10 @@ fn rejected_upload_keeps_active_version() {
         let error = refused(body);
         assert!(error.contains(reason), "{body}: {error}");
         let waits = gets(&filters, "G", None);
-        assert!(waits.contains("the upload from its consumers was rejected") && waits.contains(reason), "{waits}");
+        assert!(
+            waits.contains("the upload from its consumers was rejected") && waits.contains(reason),
+            "{waits}"
+        );
     }
     filters.register(&upload("G", "p.F", "weir:class=demo.A")).unwrap();
     refused("public class F { }");
@@ -159,7 +166,8 @@ fn group_without_upload_uses_installed_class_or_binding() {
     let folder = tempfile::tempdir().unwrap();
     let filters = open(folder.path(), true);
     assert_eq!(gets(&filters, "G", Some("demo.B")), "b");
-    let reason = "its consumers have not uploaded one yet, and the class they specify, demo.C, is not installed";
+    let reason =
+        "its consumers have not uploaded one yet, and the class they specify, demo.C, is not installed";
     assert_eq!(gets(&filters, "G", Some("demo.C")), reason);
     let binding = Binding {
         target: Target::Group("T@G".to_owned()),

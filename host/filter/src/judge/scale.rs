@@ -94,7 +94,9 @@ fn policy_applies_only_to_one_poison_message_in_a_million() {
         for number in numbers.clone() {
             messages.row().number(&Field::SequenceId, number);
         }
-        let Judgement::Judged(outcomes) = worker.judge(&pinned, &messages) else { panic!("unexpected pause") };
+        let Judgement::Judged(outcomes) = worker.judge(&pinned, &messages) else {
+            panic!("unexpected pause")
+        };
         worker.give_back(messages);
         assert_eq!(outcomes.len() as i64, numbers.end - first);
         for (number, outcome) in numbers.zip(outcomes) {
@@ -154,5 +156,9 @@ async fn filter_on_thousand_topics_has_one_instance_per_worker() {
     let alive = extensions.info(&class()).unwrap().counts.instances;
     assert_eq!(alive, made.load(Ordering::Relaxed) as u64, "no instance is recreated");
     drop(workers);
-    assert_eq!(extensions.info(&class()).unwrap().counts.instances, 0, "instances are dropped with their workers");
+    assert_eq!(
+        extensions.info(&class()).unwrap().counts.instances,
+        0,
+        "instances are dropped with their workers"
+    );
 }

@@ -136,11 +136,15 @@ fn failure(filter: usize, act: Act) -> Arc<Failure> {
 
 fn failure_of(version: &str, filter: usize, act: Act) -> Arc<Failure> {
     let broke = match act {
-        Error => Broke { kind: BrokeKind::Error, reason: "the filter returned an error for this message".to_owned() },
+        Error => Broke {
+            kind: BrokeKind::Error,
+            reason: "the filter returned an error for this message".to_owned(),
+        },
         Panic => Broke { kind: BrokeKind::Panic, reason: "boom".to_owned() },
-        Forget => {
-            Broke { kind: BrokeKind::BadAnswer, reason: "the filter returned 0 verdicts for 1 messages".to_owned() }
-        }
+        Forget => Broke {
+            kind: BrokeKind::BadAnswer,
+            reason: "the filter returned 0 verdicts for 1 messages".to_owned(),
+        },
         _ => broke(BrokeKind::Trap),
     };
     let identity = Arc::new(Identity { version: version.to_owned(), sha256: String::new() });
@@ -274,7 +278,11 @@ fn version_with_four_hung_calls_is_disabled() {
         let mut setting = setting(policy, 1, usize::MAX);
         let filter = setting.extensions.configured(&class(0), Kind::Filter, None).unwrap();
         (0..3).for_each(|_| filter.stays_away());
-        assert_eq!(setting.judge(&[&[Accept]]), Judgement::Judged(vec![Outcome::Accept]), "other subscriptions continue");
+        assert_eq!(
+            setting.judge(&[&[Accept]]),
+            Judgement::Judged(vec![Outcome::Accept]),
+            "other subscriptions continue"
+        );
         filter.stays_away();
         let judged = setting.judge(&[&[Reject]]);
         match (policy, &judged) {

@@ -96,7 +96,8 @@ impl Asker {
         if failed * 2 > asked {
             let last = answers.iter().rev().find_map(Answer::broke);
             let last = last.map_or_else(String::new, |broke| format!("; last failure: {broke}"));
-            self.stops = Some(format!("the candidate returned no verdict for {failed} of {asked} messages{last}"));
+            self.stops =
+                Some(format!("the candidate returned no verdict for {failed} of {asked} messages{last}"));
         }
     }
 

@@ -50,8 +50,8 @@ impl Rehearsal {
         let info = extensions.info(class).ok_or_else(|| format!("{class} is not registered"))?;
         let in_force =
             extensions.configured(class, Kind::Filter, config).map_err(|error| error.to_string())?;
-        let beside =
-            aside(|| candidate.configured(config)).map_err(|reason| format!("cannot configure the candidate: {reason}"))?;
+        let beside = aside(|| candidate.configured(config))
+            .map_err(|reason| format!("cannot configure the candidate: {reason}"))?;
         let fields = union([&in_force, &beside].into_iter().map(|filter| &**filter.reads()));
         Ok(Self {
             asker: Asker::new(Arc::clone(&candidate)),

@@ -207,7 +207,11 @@ fn candidate_failure_is_reported_and_other_messages_are_compared() {
     assert_eq!(diff.failures, [failure]);
     assert_eq!((diff.last[0].id.as_str(), diff.last[0].reason.as_deref()), ("7", Some("trap: boom")));
     let counts = setting.extensions.info(&class()).unwrap().counts;
-    assert_eq!((counts.messages, counts.broke, counts.calls), (200, 0, 1), "candidate calls do not affect the metrics");
+    assert_eq!(
+        (counts.messages, counts.broke, counts.calls),
+        (200, 0, 1),
+        "candidate calls do not affect the metrics"
+    );
 }
 
 #[test]
@@ -218,7 +222,10 @@ fn candidate_failing_on_every_message_is_stopped() {
         assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Accept));
     }
     let diff = setting.diff(|diff| diff.state != "judging");
-    assert_eq!(diff.state, "stopped: the candidate returned no verdict for 100 of 100 messages; last failure: trap: boom");
+    assert_eq!(
+        diff.state,
+        "stopped: the candidate returned no verdict for 100 of 100 messages; last failure: trap: boom"
+    );
     assert_eq!(diff.messages, 100);
     assert!(setting.bindings.shadows().beside(&class(), None).is_none(), "a stopped candidate is not called");
     setting.judge(0..10);
@@ -318,7 +325,11 @@ fn queue_is_bounded_by_bytes() {
     let asked = beside.asked(said(), Duration::ZERO).expect("the queue has capacity again");
     let large: Arc<dyn Viewable + Send + Sync> = Arc::new(Large);
     asked.offer(&large);
-    assert_eq!(setting.diff(|diff| diff.unreached == 4).messages, 0, "undecodable messages count as not evaluated");
+    assert_eq!(
+        setting.diff(|diff| diff.unreached == 4).messages,
+        0,
+        "undecodable messages count as not evaluated"
+    );
 }
 
 #[test]
@@ -351,7 +362,11 @@ fn replay_compares_stored_messages() {
     let diff = rehearsal.diff();
     assert_eq!((diff.messages, diff.agreements), (7, 3), "rows beyond the limit are not evaluated");
     let counts = setting.extensions.info(&class()).unwrap().counts;
-    assert_eq!((counts.calls, counts.messages), (0, 0), "a replay does not affect the active version's metrics");
+    assert_eq!(
+        (counts.calls, counts.messages),
+        (0, 0),
+        "a replay does not affect the active version's metrics"
+    );
     numbers.opens.store(false, Ordering::Relaxed);
     assert_eq!(rehearsal.judge(&numbers, 7, Instant::now()).unwrap_err(), "cannot decode");
 }

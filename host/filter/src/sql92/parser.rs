@@ -355,8 +355,7 @@ fn equal(left: Part, right: Part) -> Parsed {
         }
     }
     if left.literal && right.literal && left.is_condition() && !right.is_condition() {
-        let reason =
-            "expected a property, TRUE or FALSE to compare with a boolean, found another literal";
+        let reason = "expected a property, TRUE or FALSE to compare with a boolean, found another literal";
         return Err(SyntaxError { at: right.at, reason: reason.to_owned() });
     }
     both(left, right, Expression::Equal)

@@ -164,16 +164,8 @@ fn syntax_errors_report_position_and_reason() {
         ("a > 'x'", 5, "expected a number or a property in an ordering comparison, found a string"),
         ("", 1, "expected a name, a literal or `(`, found the end"),
         ("  ", 3, "expected a name, a literal or `(`, found the end"),
-        (
-            "a AND 3",
-            7,
-            "expected a condition as an operand of AND, found a non-boolean value",
-        ),
-        (
-            "NOT 3",
-            5,
-            "expected a condition as the operand of NOT, found a non-boolean value",
-        ),
+        ("a AND 3", 7, "expected a condition as an operand of AND, found a non-boolean value"),
+        ("NOT 3", 5, "expected a condition as the operand of NOT, found a non-boolean value"),
         ("-'x'", 1, "expected a condition as the expression, found a non-boolean value"),
         ("a IS NOT 3", 10, "expected NULL after IS NOT, found the number 3"),
         ("a NOT NULL", 7, "expected BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH after NOT, found NULL"),

@@ -142,7 +142,9 @@ impl Listeners {
     pub async fn bind(name_server: Option<&str>, first: &str) -> Result<Self, (String, io::Error)> {
         async fn resolved(address: &str) -> io::Result<SocketAddr> {
             let mut found = tokio::net::lookup_host(address).await?;
-            found.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address"))
+            found.next().ok_or_else(|| {
+                io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address")
+            })
         }
         let name_server = match name_server {
             None => None,
@@ -194,7 +196,8 @@ impl Doors {
             state.tried += 1;
             let port = self.asked.port().checked_add(state.tried * STEP);
             let port = port.filter(|_| usize::from(state.tried) <= 2 * MAX_DOORS);
-            let port = port.ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "no free port for a broker proxy"))?;
+            let port = port
+                .ok_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "no free port for a broker proxy"))?;
             // Another process may be using the port.
             if let Ok(pair) = Pair::find(SocketAddr::new(self.asked.ip(), port)) {
                 return Ok(pair);
@@ -238,7 +241,10 @@ impl Gateway {
             if let Err(reason) = &found
                 && !failing
             {
-                warn!(name_servers = self.options.name_servers.join(";"), reason, "cannot get the broker list from the name server");
+                warn!(
+                    name_servers = self.options.name_servers.join(";"),
+                    reason, "cannot get the broker list from the name server"
+                );
             }
             failing = found.is_err();
             tokio::time::sleep(LOOK_AGAIN).await;

@@ -121,6 +121,7 @@ impl Frames {
     /// Decodes a frame. Returns `None` if it cannot be decoded; such a frame can still be forwarded.
     pub(super) fn read(&self, frame: &Bytes) -> Option<Frame> {
         let read = self.decoder.read(frame.clone());
-        read.inspect_err(|error| tracing::debug!(%error, "cannot decode a frame; forwarding it unchanged")).ok()
+        read.inspect_err(|error| tracing::debug!(%error, "cannot decode a frame; forwarding it unchanged"))
+            .ok()
     }
 }

@@ -157,7 +157,8 @@ pub fn evaluate(
             continue;
         };
         if reads_payload {
-            let (flags, body) = Message::body_of(bytes).expect("the body precedes the properties, which were found");
+            let (flags, body) =
+                Message::body_of(bytes).expect("the body precedes the properties, which were found");
             match decompress(flags, &bytes.slice_ref(body), limit) {
                 Ok(payload) => {
                     decompressed += payload.len();

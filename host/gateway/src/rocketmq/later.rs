@@ -59,8 +59,7 @@ impl Gateway {
     ) -> Result<(), NotTaken> {
         let message = Message::decode(&mut &*stored)?;
         if of.broadcasts {
-            let reason =
-                "the filter rescheduled the message, but a broadcasting group does not support \
+            let reason = "the filter rescheduled the message, but a broadcasting group does not support \
                      redelivery";
             return door.bury(of, &message, &reason).await;
         }
@@ -178,7 +177,9 @@ impl Gateway {
                         }
                         left.push(stored);
                     }
-                    Err(panicked) => error!(%panicked, "a rescheduled message was lost because its task panicked"),
+                    Err(panicked) => {
+                        error!(%panicked, "a rescheduled message was lost because its task panicked")
+                    }
                 }
             }
             if left.is_empty() {

@@ -309,7 +309,8 @@ impl Relay {
             let told = PullResult::read(&response.frame.fields);
             let told = told.map_err(|error| refuse(format!("invalid response from the broker: {error}")))?;
             let messages = cut(response.frame.body.clone());
-            let messages = messages.map_err(|error| refuse(format!("invalid response from the broker: {error}")))?;
+            let messages =
+                messages.map_err(|error| refuse(format!("invalid response from the broker: {error}")))?;
             fetched.messages.extend(messages);
             pull.at_once = told.next_begin_offset - fetched.next;
             pull.ends = (told.min_offset, told.max_offset);

@@ -22,7 +22,9 @@ impl Relay {
     pub(super) async fn route(&self, code: RequestCode, request: &Frame) -> Frame {
         let response = match self.remote.ask(request, PATIENCE).await {
             Ok(response) => response.frame,
-            Err(unanswered) => return refused(request, format!("the name server request failed: {unanswered}")),
+            Err(unanswered) => {
+                return refused(request, format!("the name server request failed: {unanswered}"));
+            }
         };
         if response.code != ResponseCode::Success.number() {
             return response;

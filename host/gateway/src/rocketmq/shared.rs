@@ -86,8 +86,10 @@ impl Shared {
                         known.stamp = touched;
                     }
                 }
-                Err(error) => warn!(topic, group, %error, "cannot touch the shared registration; other instances will not see that the filter \
-                     is still in use"),
+                Err(error) => {
+                    warn!(topic, group, %error, "cannot touch the shared registration; other instances will not see that the filter \
+                     is still in use")
+                }
             }
             return;
         }
@@ -103,7 +105,9 @@ impl Shared {
                 let taken = Some((stored.topic, stored.group));
                 self.files.lock().insert(name, Known { stamp, digest, taken });
             }
-            Err(error) => warn!(topic, group, %error, "cannot write the group's filter registration to the shared directory"),
+            Err(error) => {
+                warn!(topic, group, %error, "cannot write the group's filter registration to the shared directory")
+            }
         }
     }
 

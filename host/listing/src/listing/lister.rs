@@ -303,8 +303,10 @@ impl Lister {
             lister.came_back();
             drop(held);
         });
-        let reason =
-            format!("the call did not return within {} s (listing.call-timeout)", self.patience.as_secs_f32());
+        let reason = format!(
+            "the call did not return within {} s (listing.call-timeout)",
+            self.patience.as_secs_f32()
+        );
         ListError::Broke { class, broke: Broke { kind: BrokeKind::Deadline, reason } }
     }
 

@@ -597,7 +597,11 @@ async fn trial_falls_back_to_last_good_lister_on_failure() {
     };
     assert_eq!(local(&listing, query(Mode::Persistent, &[])).await, ["A"]);
     assert_eq!(so_far(), (1, 0));
-    assert_eq!(local(&listing, query(Mode::Persistent, &[("break", "it")])).await, ["A"], "the fallback serves the request");
+    assert_eq!(
+        local(&listing, query(Mode::Persistent, &[("break", "it")])).await,
+        ["A"],
+        "the fallback serves the request"
+    );
     assert_eq!((so_far(), asked.load(Ordering::Relaxed)), ((2, 1), 2));
 
     // A request that fails on both versions is an error and does not count against the new one.

@@ -21,7 +21,12 @@ fn compatibility_matches_pulsar() {
             wrong.push(line);
         }
     }
-    assert!(wrong.is_empty(), "{} pairs differ from Pulsar:\n{}", wrong.len(), wrong[..wrong.len().min(10)].join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "{} pairs differ from Pulsar:\n{}",
+        wrong.len(),
+        wrong[..wrong.len().min(10)].join("\n")
+    );
 }
 
 #[track_caller]

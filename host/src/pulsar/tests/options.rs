@@ -12,7 +12,9 @@ async fn unsupported_options_are_rejected() {
     let mut peer = host.greeted().await;
     for (name, error) in [("", None), (" ", None), ("external", Some(NOT_ALLOWED))] {
         peer.send(CommandLookupTopic { advertised_listener_name: Some(name.into()), ..lookup("t", 1) }).await;
-        let Command::LookupTopicResponse(answer) = peer.command().await else { panic!("expected a lookup response") };
+        let Command::LookupTopicResponse(answer) = peer.command().await else {
+            panic!("expected a lookup response")
+        };
         assert_eq!(answer.error, error, "{name:?}");
     }
     let unknown_values: [(Command, &str); 2] = [
@@ -78,7 +80,9 @@ async fn every_producer_schema_version_can_be_looked_up() {
     for kind in [SchemaType::None, SchemaType::String, SchemaType::None] {
         let schema = Schema { schema_type: kind as i32, ..Schema::default() };
         peer.send(CommandGetOrCreateSchema { topic: "t".into(), schema, ..Default::default() }).await;
-        let Command::GetOrCreateSchemaResponse(given) = peer.command().await else { panic!("expected a schema version") };
+        let Command::GetOrCreateSchemaResponse(given) = peer.command().await else {
+            panic!("expected a schema version")
+        };
         let schema_version = given.schema_version;
         peer.send(CommandGetSchema { request_id: 2, topic: "t".into(), schema_version }).await;
         let Command::GetSchemaResponse(found) = peer.command().await else { panic!("expected a schema") };

@@ -297,7 +297,10 @@ fn listener() -> (TopicListener, UnboundedReceiver<String>) {
 
 /// Receives and acknowledges one message, and returns its topic and payload.
 async fn received(consumer: &mut PatternConsumer) -> (String, String) {
-    let message = tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("timed out waiting for a message").unwrap();
+    let message = tokio::time::timeout(PATIENCE, consumer.receive())
+        .await
+        .expect("timed out waiting for a message")
+        .unwrap();
     consumer.consumer().acknowledge(&message).await.unwrap();
     let topic = message.topic.rsplit('/').next().unwrap().to_owned();
     (topic, String::from_utf8(message.payload.to_vec()).unwrap())
@@ -428,7 +431,8 @@ async fn partitions_are_added_while_producing_and_consuming() {
     }
     let mut from = BTreeSet::new();
     for _ in 0..sent {
-        let message = tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("a message was lost").unwrap();
+        let message =
+            tokio::time::timeout(PATIENCE, consumer.receive()).await.expect("a message was lost").unwrap();
         consumer.acknowledge(&message).await.unwrap();
         from.insert(message.id.partition);
     }

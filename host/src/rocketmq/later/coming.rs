@@ -218,7 +218,10 @@ impl Service {
         let topic = self.queues.topic(message.topic);
         let queue = topic.and_then(|topic| topic.queue(usize::try_from(message.queue_id).ok()?).cloned());
         if queue.is_none() {
-            info!(topic = message.topic, "the topic of a delayed message no longer exists; dropping the message");
+            info!(
+                topic = message.topic,
+                "the topic of a delayed message no longer exists; dropping the message"
+            );
         }
         queue
     }

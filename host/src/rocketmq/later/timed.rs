@@ -145,7 +145,11 @@ mod tests {
             assert_eq!(begin(text, &levels(), NOW).unwrap(), (text.to_owned(), 0));
         }
         let ours = "WEIR_DUE\u{1}9\u{2}";
-        assert_eq!(begin(ours, &levels(), NOW).unwrap(), (String::new(), 0), "a client cannot set this property");
+        assert_eq!(
+            begin(ours, &levels(), NOW).unwrap(),
+            (String::new(), 0),
+            "a client cannot set this property"
+        );
         assert_eq!(go_on("a\u{1}1\u{2}", &levels(), NOW), None);
     }
 

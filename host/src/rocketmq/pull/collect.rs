@@ -141,7 +141,9 @@ fn convert(
             match legacy::convert(&entry.bytes, version, limit) {
                 Ok(converted) => entry.bytes = converted,
                 Err(error) => {
-                    *fate = Fate::Unreadable(format!("cannot convert the message for a client before 5.0: {error}").into());
+                    *fate = Fate::Unreadable(
+                        format!("cannot convert the message for a client before 5.0: {error}").into(),
+                    );
                     // The failed attempt may have cost as much as decompressing the largest allowed body.
                     bytes += limit;
                 }

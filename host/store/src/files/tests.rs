@@ -196,8 +196,10 @@ fn torn_tail_is_truncated() {
     let ends_early = [whole + 1, whole + 30, file.len() - 1].map(|length| file[..length].to_vec());
     let has_holes = [whole, whole + 30, file.len() - 1].map(changed);
     for (earlier, torn) in earlier.into_iter().zip(ends_early.iter().chain(&has_holes)) {
-        let cut =
-            format!("truncated an incomplete write at the end of ledger FILE: bytes {whole} to {}", torn.len());
+        let cut = format!(
+            "truncated an incomplete write at the end of ledger FILE: bytes {whole} to {}",
+            torn.len()
+        );
         check(earlier, Some(torn), "AB", Some(&cut));
     }
 }
@@ -209,8 +211,10 @@ fn corrupt_write_is_a_torn_tail_only_if_it_is_the_last() {
     let (torn, damaged, whole) = (running.copy(), running.copy(), running.file().len());
     let broken = || [&running.file()[..whole], &[0; 512], &running.file()[whole + 512..]].concat();
     assert!(running.group(&[(A, b'B', 100_000); 3]).iter().all(Result::is_ok));
-    let cut =
-        format!("truncated an incomplete write at the end of ledger FILE: bytes {whole} to {}", broken().len());
+    let cut = format!(
+        "truncated an incomplete write at the end of ledger FILE: bytes {whole} to {}",
+        broken().len()
+    );
     check(torn, Some(&broken()), "A", Some(&cut));
     running.append("C");
     fs::write(damaged.path().join(FILE), broken()).unwrap();

@@ -135,7 +135,10 @@ fn engine_rejects_a_missing_page_without_the_repair() {
     write[4096..8192].fill(0);
     closed.add(&write);
     let error = closed.engine_alone().unwrap_err();
-    assert!(matches!(error, fjall::Error::JournalRecovery(_)), "{error:?}: the torn-tail repair may no longer be needed");
+    assert!(
+        matches!(error, fjall::Error::JournalRecovery(_)),
+        "{error:?}: the torn-tail repair may no longer be needed"
+    );
 }
 
 #[test]
@@ -157,7 +160,8 @@ fn two_intact_writes_after_a_corrupt_one_are_corruption() {
     tail.extend(closed.last_write());
     closed.add(&tail);
     let before = fs::read(&closed.journal).unwrap();
-    let error = Store::open(closed.folder.path(), Options::default()).err().expect("opening fails").to_string();
+    let error =
+        Store::open(closed.folder.path(), Options::default()).err().expect("opening fails").to_string();
     assert!(error.starts_with("stored data is damaged: journal "), "{error}");
     assert!(error.ends_with("are intact, so this is not a torn tail"), "{error}");
     assert!(fs::read(&closed.journal).unwrap() == before, "the journal was changed");
@@ -173,7 +177,10 @@ fn intact_unsynced_writes_after_a_corrupt_one_are_a_torn_tail() {
     tail[5000] ^= 1;
     closed.add(&tail);
     let of_before = cut_torn_tail(&closed.folder.path().join(ENGINE_FOLDER), SAYS_SYNCED - 1);
-    assert!(matches!(of_before, Err(StoreError::Damaged(_))), "in an older format these writes may have been synced");
+    assert!(
+        matches!(of_before, Err(StoreError::Damaged(_))),
+        "in an older format these writes may have been synced"
+    );
     closed.check_cut(tail.len());
 }
 

@@ -49,7 +49,8 @@ pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
     }
     put_optional(&mut value, cursor.rewritten_up_to);
     if let Some(filtered) = &cursor.filtered {
-        serde_json::to_writer(&mut value, filtered).expect("the filter state contains no map, and writing to a Vec cannot fail");
+        serde_json::to_writer(&mut value, filtered)
+            .expect("the filter state contains no map, and writing to a Vec cannot fail");
     }
     value
 }

@@ -68,7 +68,11 @@ impl Extent {
         let mut input = Input(bytes);
         let (position, length) = (input.u64_le()?, u32::from_le_bytes(input.take()?));
         let extent = Self { position, length, checksum: input.u64_le()? };
-        if input.0.is_empty() { Ok(extent) } else { Err(StoreError::damaged("a run header has trailing bytes")) }
+        if input.0.is_empty() {
+            Ok(extent)
+        } else {
+            Err(StoreError::damaged("a run header has trailing bytes"))
+        }
     }
 
     /// Returns the file offset after the body.

@@ -100,7 +100,10 @@ impl Rig {
             let done = Box::new(move |answer| sender.send(answer).unwrap());
             self.log().append(A, vec![7; *size].into(), 2, done);
         }
-        sizes.iter().map(|_| answers.recv_timeout(TIMEOUT).expect("every append completes").unwrap()).collect()
+        sizes
+            .iter()
+            .map(|_| answers.recv_timeout(TIMEOUT).expect("every append completes").unwrap())
+            .collect()
     }
 
     /// Retries the append until the store accepts writes again.
@@ -247,7 +250,11 @@ fn trim_permanently_deletes_the_oldest_ledgers() {
         assert_eq!(rig.log().bounds(A).unwrap(), Some((at[3], at[7])));
         let all = Counts { entries: 5, messages: 10, bytes: 50 };
         assert_eq!(rig.log().count_after(A, None).unwrap(), all);
-        assert_eq!(rig.log().count_after(A, Some(at[1])).unwrap(), all, "counting from a trimmed position starts at the first entry");
+        assert_eq!(
+            rig.log().count_after(A, Some(at[1])).unwrap(),
+            all,
+            "counting from a trimmed position starts at the first entry"
+        );
         assert_eq!(rig.log().count_after(A, Some(at[4])).unwrap().entries, 3);
         assert_eq!(rig.log().read(A, at[0], 1, 100).unwrap()[0].position, at[3]);
     };

@@ -127,8 +127,10 @@ impl BlockHead {
         if unpacked as usize > MAX_UNPACKED_BYTES {
             return Err(ObjectError::damaged(
                 at,
-                format!("a block declares {unpacked} uncompressed bytes, expected at most \
-                     {MAX_UNPACKED_BYTES}"),
+                format!(
+                    "a block declares {unpacked} uncompressed bytes, expected at most \
+                     {MAX_UNPACKED_BYTES}"
+                ),
             ));
         }
         let head = Self { first_entry, entries, codec, unpacked, stored };
@@ -213,10 +215,7 @@ impl Tail {
     /// Decodes the index, and checks that blocks are contiguous and entries are in order.
     pub(super) fn decode_index(&self, bytes: &[u8]) -> Result<(Head, Vec<BlockInfo>), ObjectError> {
         if xxh3_64(bytes) != self.sum {
-            return Err(ObjectError::damaged(
-                self.index,
-                "index checksum mismatch",
-            ));
+            return Err(ObjectError::damaged(self.index, "index checksum mismatch"));
         }
         let mut input = Input::new(bytes, self.index);
         let topic = Some(input.u64()?).filter(|topic| *topic != u64::MAX).map(TopicId);
@@ -330,7 +329,10 @@ impl<'a> Input<'a> {
         let at = self.at;
         let bytes = self.u32()? as usize;
         if bytes > MAX_NAME_BYTES || bytes > self.bytes.len() {
-            return Err(ObjectError::damaged(at, format!("a topic name of {bytes} bytes is too long or truncated")));
+            return Err(ObjectError::damaged(
+                at,
+                format!("a topic name of {bytes} bytes is too long or truncated"),
+            ));
         }
         let text = String::from_utf8(self.bytes[..bytes].to_vec());
         self.skip(bytes)?;

@@ -93,7 +93,8 @@ impl Index {
         let tail = Tail::decode(&end[end.len() - TAIL_BYTES..], length)?;
         let index = tail.index..tail.index + tail.index_bytes;
         let (head, blocks) = if index.start >= from {
-            let at = |at: u64| usize::try_from(at - from).expect("the index is within the bytes that were read");
+            let at =
+                |at: u64| usize::try_from(at - from).expect("the index is within the bytes that were read");
             tail.decode_index(&end[at(index.start)..at(index.end)])?
         } else {
             tail.decode_index(&read(source, index)?)?
@@ -189,8 +190,9 @@ impl Index {
             .and_then(|from| Some(from..from.checked_add(info.length as usize)?))
             .filter(|range| range.end <= bytes.len())
             .map(|range| bytes.slice(range));
-        let block =
-            block.ok_or_else(|| ObjectError::damaged(info.offset, "the read returned fewer bytes than requested"))?;
+        let block = block.ok_or_else(|| {
+            ObjectError::damaged(info.offset, "the read returned fewer bytes than requested")
+        })?;
         let after = self.in_front_of(number + 1);
         let at = info.offset;
         let (head, stored) = BlockHead::decode(&block, at)?;
@@ -231,8 +233,9 @@ impl Index {
                 .map_err(|_short| ObjectError::damaged(at, "a block ends in the middle of an entry"))?;
             let position = Position { ledger: self.head.ledger, entry: taken.entries };
             let one = Counts { entries: 1, messages: u64::from(messages), bytes: bytes.len() as u64 };
-            taken =
-                taken.checked_plus(one).ok_or_else(|| ObjectError::damaged(at, "entry counts overflow 64 bits"))?;
+            taken = taken
+                .checked_plus(one)
+                .ok_or_else(|| ObjectError::damaged(at, "entry counts overflow 64 bits"))?;
             entries.push(StoredEntry { position, messages, bytes });
         }
         if !input.rest().is_empty() || taken != after {

@@ -192,18 +192,12 @@ fn errors_describe_the_corruption() {
     );
     let tail = good.len() - 48;
     assert_eq!(said(&|bad| bad[tail + 32] = 9), "object has format version 9, but this weir reads version 1");
-    assert_eq!(
-        said(&|bad| bad[100] ^= 1),
-        "object is damaged at byte 16: block checksum mismatch"
-    );
+    assert_eq!(said(&|bad| bad[100] ^= 1), "object is damaged at byte 16: block checksum mismatch");
     let index = format!(
         "object is damaged at byte {}: ",
         u64::from_le_bytes(good[tail..tail + 8].try_into().unwrap())
     );
-    assert_eq!(
-        said(&|bad| bad[tail - 1] ^= 1),
-        format!("{index}index checksum mismatch")
-    );
+    assert_eq!(said(&|bad| bad[tail - 1] ^= 1), format!("{index}index checksum mismatch"));
 }
 
 #[test]

@@ -45,7 +45,10 @@ pub fn verify(source: &(impl Source + Sync), mut progress: impl FnMut(u64)) -> R
     })?;
     let holds = index.head().holds;
     if seen != holds {
-        return Err(ObjectError::damaged(0, format!("expected the object to contain {holds:?}, but it contains {seen:?}")));
+        return Err(ObjectError::damaged(
+            0,
+            format!("expected the object to contain {holds:?}, but it contains {seen:?}"),
+        ));
     }
     let unpacked_bytes = seen.bytes + seen.entries * super::reader::ENTRY_OVERHEAD_BYTES as u64;
     Ok(Verified { index, unpacked_bytes })

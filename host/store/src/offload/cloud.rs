@@ -101,7 +101,9 @@ impl Cloud {
             Kind::S3 { folder } => (build!(AmazonS3Builder), folder),
             Kind::Google { folder } => (build!(GoogleCloudStorageBuilder), folder),
             Kind::Azure { folder } => (build!(MicrosoftAzureBuilder), folder),
-            Kind::Folder(path) => return Err(format!("{} is a directory, not a cloud address", path.display())),
+            Kind::Folder(path) => {
+                return Err(format!("{} is a directory, not a cloud address", path.display()));
+            }
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)

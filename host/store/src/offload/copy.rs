@@ -247,7 +247,10 @@ fn write(
         Ok::<_, StoreError>(writer.finish()?)
     })?;
     if written.holds != row.holds {
-        let what = format!("expected ledger {ledger} to contain {:?}, but it contains {:?}", row.holds, written.holds);
+        let what = format!(
+            "expected ledger {ledger} to contain {:?}, but it contains {:?}",
+            row.holds, written.holds
+        );
         return Err(StoreError::Damaged(what.into()));
     }
     unfinished.finish()?;
@@ -334,8 +337,10 @@ impl Blocks<'_> {
             Ok(())
         })?;
         if self.ready.is_empty() {
-            let what =
-                format!("ledger {ledger} should contain {} entries, but entry {next} is missing", self.entries);
+            let what = format!(
+                "ledger {ledger} should contain {} entries, but entry {next} is missing",
+                self.entries
+            );
             return Err(StoreError::Damaged(what.into()));
         }
         Ok(())

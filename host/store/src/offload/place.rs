@@ -242,7 +242,10 @@ mod tests {
         refused("s3:/bucket", "expected scheme://bucket/prefix");
         for secret in ["secret", "sec/ret"] {
             let error = format!("s3://id:{secret}@bucket/folder").parse::<Address>().unwrap_err().to_string();
-            assert!(error.contains("credentials are not allowed in the address") && !error.contains("sec"), "{error}");
+            assert!(
+                error.contains("credentials are not allowed in the address") && !error.contains("sec"),
+                "{error}"
+            );
         }
     }
 

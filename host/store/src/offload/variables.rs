@@ -287,12 +287,7 @@ pub(super) mod tests {
             ),
             ("s3://b", KEYS, Some(""), "the file sets no variable that s3://b uses"),
             ("s3://b", "AWS_ACCESS_KEY_ID=a\nb", None, "AWS_ACCESS_KEY_ID contains a line break"),
-            (
-                "s3://b",
-                "AWS_ACCESS_KEY_ID=ＩＤ",
-                None,
-                "AWS_ACCESS_KEY_ID contains a non-ASCII character",
-            ),
+            ("s3://b", "AWS_ACCESS_KEY_ID=ＩＤ", None, "AWS_ACCESS_KEY_ID contains a non-ASCII character"),
             ("azure://c", "AZURE_STORAGE_CONNECTION_STRING=s", None, "connection strings are not supported"),
             ("gs://b", &marked, None, "has a byte order mark"),
         ] {

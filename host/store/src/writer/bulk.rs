@@ -65,7 +65,8 @@ impl Bulk {
             && self.queue.hold(*topic)
         {
             let appends = group.extract_if(.., |append| append.topic == *topic).collect();
-            lend.send((appends, [(*topic, *tail)].into())).expect("the bulk thread runs until this handle is dropped");
+            lend.send((appends, [(*topic, *tail)].into()))
+                .expect("the bulk thread runs until this handle is dropped");
         }
     }
 }

@@ -249,13 +249,13 @@ mod tests {
     fn errors_name_the_missing_or_invalid_field() {
         let fields = fields(&[("classCRC", "4294967295")]);
         let error = fields.read::<i32>("classCRC").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "header field classCRC is \"4294967295\", expected a 32-bit integer"
-        );
+        assert_eq!(error.to_string(), "header field classCRC is \"4294967295\", expected a 32-bit integer");
         let error = fields.read::<String>("topic").unwrap_err();
         assert_eq!(error.to_string(), "header field topic is missing, expected a string");
-        assert!(fields.read::<Option<i32>>("classCRC").is_err(), "an optional field must be valid if present");
+        assert!(
+            fields.read::<Option<i32>>("classCRC").is_err(),
+            "an optional field must be valid if present"
+        );
     }
 
     #[test]

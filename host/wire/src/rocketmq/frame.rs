@@ -247,8 +247,10 @@ pub enum DecodeError {
 
 /// Error returned when a frame is too large to encode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the frame would have a header of {header} bytes and a body of {body}; the limit is {MAX_FRAME} in \
-     total")]
+#[error(
+    "the frame would have a header of {header} bytes and a body of {body}; the limit is {MAX_FRAME} in \
+     total"
+)]
 pub struct EncodeError {
     /// The size of the header.
     pub header: usize,
@@ -337,7 +339,9 @@ impl Decoder {
     pub fn head(&self, buffer: &[u8]) -> Result<Option<(Frame, usize)>, DecodeError> {
         let Some(total) = word_at(buffer, 0).map(|total| total as usize) else { return Ok(None) };
         let header = self.header_length(buffer, total)?;
-        let Some(bytes) = header.and_then(|header| buffer.get(..2 * LENGTH + header)) else { return Ok(None) };
+        let Some(bytes) = header.and_then(|header| buffer.get(..2 * LENGTH + header)) else {
+            return Ok(None);
+        };
         Ok(Some((self.read(Bytes::copy_from_slice(bytes))?, LENGTH + total)))
     }
 

@@ -146,7 +146,11 @@ mod tests {
         assert_eq!(without(&open, "a"), "b\u{1}2\u{2}");
         assert_eq!(get("a\u{1}1\u{2}a\u{1}2\u{2}", "a"), Some("2"));
         assert_eq!(get("a\u{1}1\u{2}", "A"), None);
-        assert_eq!(get("a\u{1}1\u{2}a\u{1}\u{2}b\u{1}2", "a"), Some("1"), "the second occurrence is malformed");
+        assert_eq!(
+            get("a\u{1}1\u{2}a\u{1}\u{2}b\u{1}2", "a"),
+            Some("1"),
+            "the second occurrence is malformed"
+        );
     }
 
     #[test]

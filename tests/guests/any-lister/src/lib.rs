@@ -53,7 +53,10 @@ impl TopicLister for AnyLister {
             "panic" => panic!("told to panic"),
             // Sleeps longer than any timeout.
             "sleep" => {
-                #[expect(clippy::disallowed_methods, reason = "tests a native call, which cannot be interrupted")]
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "tests a native call, which cannot be interrupted"
+                )]
                 std::thread::sleep(std::time::Duration::from_secs(3600));
                 Ok(topics.all())
             }

@@ -43,8 +43,9 @@ impl MessageFilter for Bulky {
         let payload = unpacked(&payload)?;
         let value = match serde_json::from_slice(&payload) {
             Ok(value) => value,
-            Err(no_json) => toml::from_slice(&payload)
-                .map_err(|no_toml| Error::new(format_args!("the payload is neither JSON ({no_json}) nor TOML ({no_toml})")))?,
+            Err(no_json) => toml::from_slice(&payload).map_err(|no_toml| {
+                Error::new(format_args!("the payload is neither JSON ({no_json}) nor TOML ({no_toml})"))
+            })?,
         };
         Ok(Verdict::accept_if(holds(&value, &self.pattern)))
     }

@@ -100,7 +100,10 @@ impl MessageFilter for Misbehaving {
             "read-the-environment" => Ok(Verdict::accept_if(std::env::vars_os().next().is_some())),
             "recurse" => Ok(Verdict::accept_if(recurse(0) == 0)),
             "print" => {
-                #[expect(clippy::print_stdout, reason = "tests that the host turns the output into a log line")]
+                #[expect(
+                    clippy::print_stdout,
+                    reason = "tests that the host turns the output into a log line"
+                )]
                 {
                     println!("told to print");
                 }

@@ -426,7 +426,11 @@ fn key_shared_by_hashes(t: &mut Trial) -> Tried {
     // The four keys hash to 44179, 57879, 41396 and 52360 (Murmur3 modulo 65536).
     let hows = ["\ttype=key-shared\thashes=0-49151", "\ttype=key-shared\thashes=49152-65535"];
     let shares = parted(t, hows, &EIGHT)?;
-    same("the distribution of messages", &shares.map(|share| share.concat()), &["aceg".to_owned(), "bdfh".to_owned()])?;
+    same(
+        "the distribution of messages",
+        &shares.map(|share| share.concat()),
+        &["aceg".to_owned(), "bdfh".to_owned()],
+    )?;
     t.finishes()
 }
 
@@ -533,7 +537,11 @@ fn sees_one_vanish(t: &mut Trial) -> Tried {
     same("the received payload", &t.receive("pattern")?["payload"].as_str(), &"still here")?;
     let listed = t.call("GET", &format!("/admin/v2/persistent/{}", t.namespace), &Value::Null).ok().json();
     let gone = format!("persistent://{}/seen-first", t.namespace);
-    same("whether the deleted topic is listed", &listed.as_array().is_some_and(|all| all.contains(&json!(gone))), &false)?;
+    same(
+        "whether the deleted topic is listed",
+        &listed.as_array().is_some_and(|all| all.contains(&json!(gone))),
+        &false,
+    )?;
     t.ask("close\tas=pattern").map(drop)
 }
 

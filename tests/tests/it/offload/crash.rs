@@ -29,13 +29,20 @@ fn crash_at_any_step_loses_nothing_and_leaves_no_orphans() {
         }
         until_logged(&weir, "stays at this step of an offload");
         if step == "hidden" {
-            assert!(!files(&weir.home().data().join("store/ledgers")).is_empty(), "a local ledger file should still exist");
+            assert!(
+                !files(&weir.home().data().join("store/ledgers")).is_empty(),
+                "a local ledger file should still exist"
+            );
         }
         let count = usize::try_from(published).unwrap();
         assert_eq!(read(&weir, TOPIC, count), (0..published).collect::<Vec<_>>(), "while paused at {step}");
 
         let weir = weir.kill().env("OFFLOAD_STOPS_AT", "").start();
-        assert_eq!(read(&weir, TOPIC, count), (0..published).collect::<Vec<_>>(), "after the crash at {step}");
+        assert_eq!(
+            read(&weir, TOPIC, count),
+            (0..published).collect::<Vec<_>>(),
+            "after the crash at {step}"
+        );
         // Ledgers close when they are full and at each restart. All closed ledgers are eventually offloaded.
         publish(&weir, TOPIC, published..published + 1);
         published += 1;

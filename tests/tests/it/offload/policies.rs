@@ -36,7 +36,11 @@ fn threshold_behaves_the_same_through_every_route() {
         let known = offloaded(&weir, always).len();
         publish(&weir, always, 0..10);
         until_offloaded(&weir, always, &[vec![true; known], vec![false]].concat());
-        assert_eq!(offloaded(&weir, topic), [false; 3], "a threshold of -1 should disable offloading, route {way}");
+        assert_eq!(
+            offloaded(&weir, topic),
+            [false; 3],
+            "a threshold of -1 should disable offloading, route {way}"
+        );
         // An entry has about 25 bytes, and a ledger about 250.
         set(&weir, way, topic, 300);
         until_offloaded(&weir, topic, &[true, false, false]);

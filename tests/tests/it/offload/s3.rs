@@ -19,9 +19,17 @@ fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
         let refused = trigger(&weir, TOPIC, last);
         assert_eq!((refused.status, refused.reason()), (409, "Offload already in progress".to_owned()));
         assert_eq!(status(&weir, TOPIC)["status"], "RUNNING");
-        assert_eq!(weir.call("PUT", &path(TOPIC, "unload"), b"").status, 204, "unloading should succeed without affecting the offload");
+        assert_eq!(
+            weir.call("PUT", &path(TOPIC, "unload"), b"").status,
+            204,
+            "unloading should succeed without affecting the offload"
+        );
     }
-    assert_eq!(read(&weir, TOPIC, 45), (0..45).collect::<Vec<_>>(), "readers should not wait for the offload");
+    assert_eq!(
+        read(&weir, TOPIC, 45),
+        (0..45).collect::<Vec<_>>(),
+        "readers should not wait for the offload"
+    );
     // Cut the connection partway through the offload.
     line.open();
     wait::until("a ledger to be offloaded", || match offloaded(&weir, TOPIC) {

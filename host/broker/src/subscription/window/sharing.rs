@@ -73,7 +73,11 @@ impl Window {
                         ));
                     }
                 }
-                _ => return Err("consumers with and without key hash ranges cannot share a subscription".to_owned()),
+                _ => {
+                    return Err(
+                        "consumers with and without key hash ranges cannot share a subscription".to_owned()
+                    );
+                }
             }
         }
         Ok(())

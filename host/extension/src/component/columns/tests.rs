@@ -36,7 +36,10 @@ fn read(batch: &[u8]) -> Vec<(usize, u8, Vec<Read>)> {
                 let [start, end] = [row, row + 1].map(|place| u32_at(batch, offsets + 4 * place));
                 Read::Bytes(batch[data + start..data + end].to_vec())
             };
-            assert!(!is_missing || [Read::Number(0), text("")].contains(&read), "a missing cell contains {read:?}");
+            assert!(
+                !is_missing || [Read::Number(0), text("")].contains(&read),
+                "a missing cell contains {read:?}"
+            );
             if is_missing { Read::Missing } else { read }
         };
         (u32_at(batch, at) & 0xffff, kind, (0..n).map(cell).collect())

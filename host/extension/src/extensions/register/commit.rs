@@ -165,7 +165,9 @@ impl Extensions {
             }
             return Ok(registered);
         }
-        Err(RegisterError::Refused(format!("the configuration of {class} changed repeatedly during validation; retry the registration")))
+        Err(RegisterError::Refused(format!(
+            "the configuration of {class} changed repeatedly during validation; retry the registration"
+        )))
     }
 
     /// Applies the uploaded configuration to an artifact that is already active. Returns `None` if the class

@@ -96,7 +96,10 @@ fn new_candidate_replaces_the_previous_one() {
     let stopped = bench.extensions.candidate(&class("demo.F")).unwrap();
     stopped.stop("it failed".to_owned());
     assert_eq!(shown(&bench).unwrap().state, "stopped: it failed");
-    assert!(!put(&bench, &component("demo.F", "3")).unwrap().unchanged, "uploading a stopped candidate again restarts it");
+    assert!(
+        !put(&bench, &component("demo.F", "3")).unwrap().unchanged,
+        "uploading a stopped candidate again restarts it"
+    );
     assert_eq!(shown(&bench).unwrap().state, "judging");
 }
 
@@ -217,7 +220,11 @@ fn invalid_candidates_are_rejected() {
     refused(&bench, &component("demo.F", "1"), "this artifact is already active with the same configuration");
     refused(&bench, &native("demo.F", "2"), "is a native library");
     refused(&bench, b"text", "the first bytes are");
-    refused(&bench, &component("demo.G", "2"), "the artifact declares class demo.G, but was uploaded as demo.F");
+    refused(
+        &bench,
+        &component("demo.G", "2"),
+        "the artifact declares class demo.G, but was uploaded as demo.F",
+    );
     let lister = json!({ "class": "demo.F", "version": "2", "kinds": ["lister"] });
     refused(&bench, &artifact("\0asm", &lister), "in use as a filter, but the artifact is a lister");
     let same_crc = with_crc_of(&component("demo.F", "2"), &component("demo.F", "1"));

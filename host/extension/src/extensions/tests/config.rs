@@ -72,7 +72,10 @@ fn unconfigured_class_serves_bindings_with_their_own_configuration() {
     assert_eq!(state, "waits for a configuration: \"minutes\" is a required property");
     let look_up =
         |config: Option<&Value>| bench.extensions.configured(&class("demo.F"), Kind::Filter, config);
-    assert_eq!(look_up(None).err().unwrap().to_string(), "demo.F cannot be used: it requires a configuration: \"minutes\" is a required property");
+    assert_eq!(
+        look_up(None).err().unwrap().to_string(),
+        "demo.F cannot be used: it requires a configuration: \"minutes\" is a required property"
+    );
     let one = look_up(Some(&minutes(1))).unwrap();
     assert_eq!(one.id(), look_up(Some(&minutes(1))).unwrap().id(), "equal configurations share one entry");
     assert_ne!(one.id(), look_up(Some(&minutes(2))).unwrap().id());

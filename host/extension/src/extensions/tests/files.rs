@@ -114,7 +114,10 @@ fn file_cannot_change_class_while_old_class_is_in_use() {
         assert_eq!(opened, 2 + start, "startup loads the active artifact but not the rejected one");
         bench.restart();
     }
-    assert!(!bench.drop_in("f.wasm", &component("demo.G", "2")).unwrap().unchanged, "the old class is no longer in use");
+    assert!(
+        !bench.drop_in("f.wasm", &component("demo.G", "2")).unwrap().unchanged,
+        "the old class is no longer in use"
+    );
     assert_eq!(bench.in_force("demo.F"), None);
 }
 
@@ -123,7 +126,11 @@ fn rejected_file_no_longer_provides_its_class() {
     let bench = with_file();
     bench.drop_in("g.wasm", &component("demo.F", "2")).unwrap_err();
     bench.drop_in("f.wasm", b"<html>").unwrap_err();
-    assert_eq!(bench.in_force("demo.F").as_deref(), Some("1"), "the version remains active until a valid one replaces it");
+    assert_eq!(
+        bench.in_force("demo.F").as_deref(),
+        Some("1"),
+        "the version remains active until a valid one replaces it"
+    );
     let second = bench.plugins().join("g.wasm");
     assert!(!bench.extensions.register(Source::File(second)).unwrap().unchanged);
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));

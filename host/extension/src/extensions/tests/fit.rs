@@ -37,7 +37,10 @@ fn checks_configurations_from_every_source() {
     assert_eq!(fit(&bench, None, None), Fit::Right);
     assert_eq!(fit(&bench, Some(Kind::Filter), None), Fit::Right);
     assert_eq!(fit(&bench, Some(Kind::Filter), Some(&few)), Fit::Right);
-    wrong(fit(&bench, Some(Kind::Filter), Some(&bad)), "demo.F rejects this configuration: at /minutes: -1 is less");
+    wrong(
+        fit(&bench, Some(Kind::Filter), Some(&bad)),
+        "demo.F rejects this configuration: at /minutes: -1 is less",
+    );
     wrong(fit(&bench, Some(Kind::Lister), None), "demo.F is a filter; expected a lister");
 
     // A class that is registered without the configuration that it requires.
@@ -59,7 +62,10 @@ fn checks_configurations_from_every_source() {
 #[test]
 fn file_rejected_for_its_settings_is_invalid_and_others_are_unknown() {
     let bench = by_file(json!({ "minutes": -1 }));
-    unknown(fit(&bench, None, None), "demo.F is not registered, and no file in the plugin directory provides it");
+    unknown(
+        fit(&bench, None, None),
+        "demo.F is not registered, and no file in the plugin directory provides it",
+    );
     bench.drop_in("f.wasm", &configurable("demo.F", "1")).unwrap_err();
     wrong(fit(&bench, None, None), "f.wasm was rejected: demo.F rejects its configuration: at /minutes");
 

@@ -171,7 +171,10 @@ fn unreadable_record_fails_startup_and_names_the_file() {
     let path = fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
     let whole = fs::read_to_string(&path).unwrap();
     for (text, because) in [
-        (whole.replace("\"format\": 1", "\"format\": 2"), "unsupported format version 2; this weir reads version 1"),
+        (
+            whole.replace("\"format\": 1", "\"format\": 2"),
+            "unsupported format version 2; this weir reads version 1",
+        ),
         (whole[..whole.len() / 2].to_owned(), "EOF"),
     ] {
         fs::write(&path, text).unwrap();

@@ -230,7 +230,10 @@ fn rollback_restores_configuration_if_the_newer_one_is_rejected() {
         assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
         bench.restart();
     }
-    assert!(!roll_back(&bench).unwrap().configuration_too, "the current configuration is accepted and retained");
+    assert!(
+        !roll_back(&bench).unwrap().configuration_too,
+        "the current configuration is accepted and retained"
+    );
     assert_eq!(bench.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
 }
 
@@ -240,7 +243,10 @@ fn failed_rollback_leaves_the_active_version() {
     let first = &bench.extensions.info(&class("demo.F")).unwrap().kept[0].sha256;
     fs::write(bench.options.folder.join("artifacts").join(first), b"rot").unwrap();
     let error = roll_back(&bench).unwrap_err();
-    assert!(error.to_string().contains("cannot roll back demo.F to version 1: the stored artifact"), "{error}");
+    assert!(
+        error.to_string().contains("cannot roll back demo.F to version 1: the stored artifact"),
+        "{error}"
+    );
     assert!(error.to_string().contains("is corrupt"), "{error}");
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
 
@@ -264,6 +270,9 @@ fn rollback_does_not_change_a_file_configuration() {
         options.classes.insert(class("demo.F"), ClassOptions { limits: options.limits, config });
     });
     let error = roll_back(&bench).unwrap_err();
-    assert!(error.to_string().contains("cannot roll back demo.F to version 1: demo.F rejects its"), "{error}");
+    assert!(
+        error.to_string().contains("cannot roll back demo.F to version 1: demo.F rejects its"),
+        "{error}"
+    );
     assert_eq!(bench.in_force("demo.F").as_deref(), Some("2"));
 }

@@ -361,7 +361,11 @@ fn working_configuration_passes_its_trial() {
     assert_eq!(info(&bench).config, Some(json!({ "minutes": 3 })));
     for (n, is_tried) in [(4, true), (3, false)] {
         bench.extensions.set_config(&class("demo.F"), json!({ "minutes": n })).unwrap();
-        assert_eq!(trial(&bench).is_some(), is_tried, "returning to the last good configuration needs no trial");
+        assert_eq!(
+            trial(&bench).is_some(),
+            is_tried,
+            "returning to the last good configuration needs no trial"
+        );
     }
 }
 

@@ -111,7 +111,11 @@ fn reads_span_ledgers_and_respect_limits() {
     assert_eq!(read(positions[1], 4, usize::MAX), positions[1..5]);
     assert_eq!(read(positions[3], usize::MAX, usize::MAX), positions[3..]);
     assert_eq!(read(positions[0], 100, 11), positions[..2], "two entries of 4 bytes fit into 11");
-    assert_eq!(read(positions[0], 100, 0), positions[..1], "the first entry is returned regardless of its size");
+    assert_eq!(
+        read(positions[0], 100, 0),
+        positions[..1],
+        "the first entry is returned regardless of its size"
+    );
     assert_eq!(read(positions[0], 0, 100), []);
     let beyond = Position { entry: positions[6].entry + 1, ..positions[6] };
     assert_eq!(read(beyond, 100, 100), []);
@@ -173,5 +177,9 @@ fn all_data_survives_reopening() {
     assert_eq!(store.records().get("topics", "a").unwrap(), Some("A".to_owned()));
     assert_eq!(store.records().cursors(A).unwrap(), [("sub".to_owned(), cursor)]);
     append(&store, A, b"10", 2).unwrap();
-    assert_eq!(store.entries().count_after(A, None).unwrap().messages, 22, "counts continue after the restart");
+    assert_eq!(
+        store.entries().count_after(A, None).unwrap().messages,
+        22,
+        "counts continue after the restart"
+    );
 }

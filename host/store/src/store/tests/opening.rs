@@ -13,7 +13,10 @@ fn unsupported_format_is_rejected_without_changes() {
             None => fs::remove_file(&file).unwrap(),
         }
         let error = Store::open(folder.path(), Options::default()).err().expect("opening fails").to_string();
-        error.strip_prefix(&folder.path().display().to_string()).expect("the error names the directory").to_owned()
+        error
+            .strip_prefix(&folder.path().display().to_string())
+            .expect("the error names the directory")
+            .to_owned()
     };
     let ours = fs::read(&file).unwrap();
     assert_eq!(
@@ -53,7 +56,9 @@ fn directory_in_use_is_rejected_until_released() {
     let store = open(&folder);
     let records = store.records();
     drop(store);
-    let error = Store::open(folder.path(), Options::default()).err().expect("the records handle still holds the lock");
+    let error = Store::open(folder.path(), Options::default())
+        .err()
+        .expect("the records handle still holds the lock");
     assert_eq!(error.to_string(), format!("{} is in use by another process", folder.path().display()));
     drop(records);
     open(&folder);

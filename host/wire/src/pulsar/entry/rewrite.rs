@@ -52,7 +52,9 @@ impl OpenEntry {
             return Err(EntryError::NotDivisible("it is not a batch"));
         }
         if keep.len() != self.len() {
-            return Err(EntryError::NotDivisible("the number of verdicts differs from the number of messages"));
+            return Err(EntryError::NotDivisible(
+                "the number of verdicts differs from the number of messages",
+            ));
         }
         if !keep.contains(&true) {
             return Err(EntryError::NotDivisible("no message would remain"));

@@ -306,7 +306,10 @@ fn chunked_message_is_reassembled() {
         assert!(matches!(chunk(0, "m").open_with(&others, 1000), Err(EntryError::Parts)));
     }
     let others = [chunk(1, "m"), chunk(2, "m")];
-    assert!(matches!(chunk(0, "m").open_with(&others, 100), Err(EntryError::Codec(_))), "the limit is 300 bytes for three chunks");
+    assert!(
+        matches!(chunk(0, "m").open_with(&others, 100), Err(EntryError::Codec(_))),
+        "the limit is 300 bytes for three chunks"
+    );
 }
 
 #[test]

@@ -136,14 +136,8 @@ fn lenient_fastjson_headers_are_accepted() {
 fn invalid_lengths_are_rejected_immediately() {
     check_refused(&[0, 0, 0, 0], "a frame declares 0 bytes; the minimum is 4");
     check_refused(&[0, 0, 0, 3], "a frame declares 3 bytes; the minimum is 4");
-    check_refused(
-        &[0xff, 0xff, 0xff, 0xff],
-        "a frame declares 4294967295 bytes; the limit is 16777216",
-    );
-    check_refused(
-        &[0x7f, 0xff, 0xff, 0xff],
-        "a frame declares 2147483647 bytes; the limit is 16777216",
-    );
+    check_refused(&[0xff, 0xff, 0xff, 0xff], "a frame declares 4294967295 bytes; the limit is 16777216");
+    check_refused(&[0x7f, 0xff, 0xff, 0xff], "a frame declares 2147483647 bytes; the limit is 16777216");
     check_refused(&[0, 0, 0, 9, 0, 0, 0, 6], "a header declares 6 bytes, but its frame has only 5");
     check_refused(&[0, 0, 0, 9, 2, 0, 0, 5], "unknown header encoding 2; expected 0 (JSON) or 1 (binary)");
     check_refused(&[0, 16, 0, 0, 0, 15, 0, 0], "a header declares 983040 bytes; the limit is 262144");

@@ -15,8 +15,10 @@ pub struct MessageId {
 
 /// Error returned when a string is not a message ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{found:?} is not a message id; expected 32 hexadecimal digits, or 56 for a broker with an IPv6 \
-     address")]
+#[error(
+    "{found:?} is not a message id; expected 32 hexadecimal digits, or 56 for a broker with an IPv6 \
+     address"
+)]
 pub struct BadMessageId {
     /// The string, truncated to 100 characters.
     pub found: String,
